@@ -176,7 +176,13 @@ function subscriptions(id, context, getSession)
     });
     async function load()
     {
-        rows = (await api('GET', '/subs', tenant)).subscriptions;
+        let all = [], after = null;
+        do {
+            const page = await api('GET', '/subs', {...tenant, after});
+            all = all.concat(page.subscriptions);
+            after = page.after;
+        } while (after);
+        rows = all;
         await list.reload();
     }
     const reload = context.refresh(15, load);

@@ -58,8 +58,8 @@ struct broker_client_info {
     const struct broker_client_filter *sub;
 };
 
-/* The clients in the order of their identifiers, at most count_max. is_more: there are further
- * ones. The views are valid during the call. */
+/* The clients in the order of their identifiers, at most count_max, and fewer if their names and filters
+ * have megabytes. is_more: there are further ones. The views are valid during the call. */
 typedef void broker_clients_cb(void *arg, const struct broker_client_info *e, size_t count,
                                bool is_more);
 void broker_clients_list(struct broker *b, const struct broker_clients_query *q,

@@ -274,3 +274,40 @@ def test_tenants_show_their_limits_and_settings(w):
     assert one["limits"]["maxConnections"] == 7 and one["tenantId"] == "acme", one
     assert [s["value"] for s in one["settings"] if s["name"] == "SessionInboxSize"] == [99]
     assert [t["tenantId"] for t in api_get(port, "/tenants")["tenants"]] == ["acme", "default"]
+
+
+def test_subscriptions_of_one_client_fill_several_pages(w):
+    """Each row repeats the client identifier, so the rows of one client exceed a message between nodes."""
+    nodes, ports = cluster_with_api(w, 2)
+    filters = ["f/%d" % i for i in range(300)]
+    clients, want = [], []
+    for name, is_clean, own in (("a", True, filters[:2]), ("b" * 60000, True, filters), ("c" * 60000, False, filters[:100]),
+                                ("d#0123456789abcdef", True, filters[:2]), ("e", False, filters[:2])):
+        clients.append(Client(nodes[1].port, 4))
+        clients[-1].connect(name, clean=is_clean)
+        assert set(clients[-1].subscribe(*[(f, 0) for f in own])) == {0}
+        want += [(name[0], f) for f in own]
+
+    def listed(**params):
+        return sorted((row["clientId"][0], row["topicFilter"]) for row in pages(ports[0], "/subs", "subscriptions", **params)[0])
+    assert listed() == sorted(want)
+    assert listed(limit=1) == sorted(want)
+    assert listed(client_id="c" * 60000) == sorted(row for row in want if row[0] == "c")
+    exported = checked_output(ctl(w, nodes[0], "export"))
+    assert exported.count('"topicFilter"') == sum(row[0] in "ce" for row in want)
+
+
+def test_client_with_huge_filters_is_described(w):
+    """JSON needs six bytes for a control character."""
+    nodes, ports = cluster_with_api(w, 2)
+    c = Client(nodes[1].port, 4)
+    c.connect("c")
+    filters = ["needle/#"] + ["%d/" % i + "\x01" * 4000 for i in range(750)] + ["needle/+"]
+    for first in range(0, len(filters), 100):
+        assert set(c.subscribe(*[(f, 0) for f in filters[first:first + 100]])) == {0}
+
+    for path in ("/session", "/session/inbox"):
+        answer = api_get(ports[0], path, **D, client_id="c")
+        assert answer["moreTopicFilters"] and 0 < len(answer["topicFilters"]) < len(filters)
+    assert len(api_get(ports[0], "/explain", **D, client_id="c", topic="needle/x")["subscriptions"]) == 2
+    assert sorted(row["topicFilter"] for row in pages(ports[0], "/subs", "subscriptions")[0]) == sorted(filters)

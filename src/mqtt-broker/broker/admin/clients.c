@@ -1,6 +1,6 @@
 /* Searches the connections of all loops.
  *
- * A list has at most count_max + 1 entries.
+ * A list has at most count_max + 1 entries. All but its last one have less than TEXT_BYTES_MAX together.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/admin/clients_priv.h"
@@ -18,6 +18,7 @@
 
 #define STEP_MAX 512      /* connections per turn */
 #define DISCONNECT_MAX 64 /* ended connections per turn */
+#define TEXT_BYTES_MAX ((size_t)4 << 20)
 
 /* An entry that does not depend on its connection. Its views point into `text`. */
 struct entry {
@@ -36,6 +37,7 @@ struct search {
     struct buf cursor;    /* the key at which the search continues on this loop */
     struct entry **entry; /* in the order of the result */
     size_t count;
+    size_t text_bytes; /* of all entries */
     bool has_more;
     bool is_disconnect;
     uint8_t reason;
@@ -228,6 +230,14 @@ static size_t insert_position(const struct search *search, const struct broker_c
     return lo;
 }
 
+static void drop_last_entry(struct search *search)
+{
+    struct entry *last = search->entry[--search->count];
+    search->text_bytes -= last->text.n;
+    entry_free(last);
+    search->has_more = true;
+}
+
 /* Adds c to the result, which keeps the first count_max clients. Returns false if it is not among
  * them. */
 static bool insert_sorted(struct search *search, struct broker_conn *c)
@@ -240,10 +250,16 @@ static bool insert_sorted(struct search *search, struct broker_conn *c)
     memmove(search->entry + at + 1, search->entry + at,
             (search->count - at) * sizeof search->entry[0]);
     search->entry[at] = entry_new(search, c);
-    if (++search->count > search->query.count_max) {
-        entry_free(search->entry[--search->count]);
-        search->has_more = true;
-    }
+    search->text_bytes += search->entry[at]->text.n;
+    if (++search->count > search->query.count_max)
+        drop_last_entry(search);
+
+    /* An entry has copies of all filters of its client, which can be megabytes. A result that is full must
+     * also take no later client, or the next page would begin behind those that were dropped. */
+    while (search->text_bytes - search->entry[search->count - 1]->text.n >= TEXT_BYTES_MAX)
+        drop_last_entry(search);
+    if (search->text_bytes >= TEXT_BYTES_MAX)
+        search->query.count_max = (uint32_t)search->count;
     return true;
 }
 

@@ -1,48 +1,21 @@
 /* Answers the peer requests about the clients that are connected to this node.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Invariant: a page never exceeds the limit of the link.  A larger one is cut, with is_more set. */
+ * Invariant: an answer has less than three times API_PAGE_BYTES, and so fits the limit of the link. */
 #include "api/clients/clients_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
 #include "broker/clients.h"
 #include "codec/topic.h"
 
-#define ITEMS_BYTES_MAX ((size_t)8 << 20) /* must be below CLUSTER_PAYLOAD_MAX */
-
 /* API_PEER_LIST while the broker collects the clients. */
 struct listing {
     struct api_peer_job *job;
     struct uuid node;
     struct buf filter, topic;
+    uint64_t subs_from;
     bool wants_subs, is_single_client, is_ranked;
 };
-
-void api_put_sub(struct buf *b, const struct api_sub_view *s)
-{
-    api_put_object(b, NULL);
-    api_put_text(b, "clientId", s->client);
-    api_put_text(b, "topicFilter", s->filter);
-    api_put_number(b, "qos", s->qos);
-    api_put_bool(b, "noLocal", s->is_no_local);
-    api_put_bool(b, "retainAsPublished", s->is_as_published);
-    api_put_number(b, "subscriptionId", s->sub_id);
-    api_put_bool(b, "persistent", s->is_persistent);
-    api_put_bool(b, "online", s->is_online);
-    buf_put_u8(b, '}');
-}
-
-void api_put_filter(struct buf *b, const struct api_sub_view *s)
-{
-    api_put_key(b, NULL);
-    codec_json_put(b, s->filter);
-    buf_put_str(b, STR(":{"));
-    api_put_number(b, "qos", s->qos);
-    api_put_number(b, "subId", s->sub_id);
-    api_put_bool(b, "retainAsPublished", s->is_as_published);
-    api_put_bool(b, "noLocal", s->is_no_local);
-    buf_put_u8(b, '}');
-}
 
 static struct api_sub_view sub_view_of(const struct broker_client_info *info,
                                        const struct broker_client_filter *f)
@@ -51,17 +24,51 @@ static struct api_sub_view sub_view_of(const struct broker_client_info *info,
                                  f->is_as_published, false,     true,   f->sub_id};
 }
 
-/* Writes the selected subscriptions of a clean session. The stores list those of persistent ones. */
-static void put_subs(struct buf *b, const struct broker_client_info *info, const struct listing *l)
+/* Writes the selected subscriptions of a clean session. The stores list those of persistent ones.
+ * Returns as api_put_subs. */
+static uint64_t put_subs(struct buf *b, const struct broker_client_info *info,
+                         const struct listing *l)
 {
-    for (uint32_t i = 0; i < info->sub_count && !info->is_persistent; i++) {
-        const struct broker_client_filter *f = &info->sub[i];
-        if (!codec_topic_subscription_is_selected(f->filter, buf_str(&l->filter),
-                                                  buf_str(&l->topic)))
+    if (info->is_persistent)
+        return 0;
+
+    struct api_sub_view *selected = mem_new(((size_t)info->sub_count + 1) * sizeof *selected);
+    size_t count = 0;
+    for (uint32_t i = 0; i < info->sub_count; i++)
+        if (codec_topic_subscription_is_selected(info->sub[i].filter, buf_str(&l->filter),
+                                                 buf_str(&l->topic)))
+            selected[count++] = sub_view_of(info, &info->sub[i]);
+
+    uint64_t next = api_put_subs(b, selected, count, l->subs_from ? l->subs_from : API_SUBS_FIRST);
+    mem_free(selected);
+    return next;
+}
+
+/* Tells whether the explanation for a topic may need this filter.  topic: empty if none was asked for. */
+static bool may_explain(struct str filter, struct str topic)
+{
+    if (topic.n == 0)
+        return false;
+    return str_has_prefix(filter, STR(CODEC_TOPIC_QUEUE)) ||
+           codec_topic_subscription_match(filter, topic);
+}
+
+/* Adds the filters of a clean session, as many as fit.  The list of subscriptions has all. */
+static void put_filters(struct buf *b, const struct broker_client_info *info, struct str topic)
+{
+    uint32_t put_count = 0;
+    api_put_object(b, "topicFilters");
+    for (uint32_t i = 0; i < info->sub_count && b->n < 2 * API_PAGE_BYTES; i++) {
+        struct api_sub_view v = sub_view_of(info, &info->sub[i]);
+        if (b->n >= API_PAGE_BYTES && !may_explain(v.filter, topic))
             continue;
-        struct api_sub_view v = sub_view_of(info, f);
-        api_put_sub(b, &v);
+        api_put_filter(b, &v);
+        put_count++;
     }
+    buf_put_u8(b, '}');
+
+    if (put_count < info->sub_count)
+        api_put_bool(b, "moreTopicFilters", true);
 }
 
 /* Adds the time of the oldest queued message and the numbers of dropped ones, if there are any. */
@@ -119,14 +126,8 @@ static void put_session(struct buf *b, const struct broker_client_info *info,
         buf_put_u8(b, ']');
     }
     /* for persistent sessions the stores know the filters */
-    if (l->is_single_client && !info->is_persistent) {
-        api_put_object(b, "topicFilters");
-        for (uint32_t i = 0; i < info->sub_count; i++) {
-            struct api_sub_view v = sub_view_of(info, &info->sub[i]);
-            api_put_filter(b, &v);
-        }
-        buf_put_u8(b, '}');
-    }
+    if (l->is_single_client && !info->is_persistent)
+        put_filters(b, info, buf_str(&l->topic));
     buf_put_u8(b, '}');
 }
 
@@ -135,21 +136,26 @@ static void list_done(void *arg, const struct broker_client_info *info, size_t c
 {
     struct listing *l = arg;
     struct buf items = {0}, json = {0};
-    for (size_t i = 0; i < count; i++) {
+    uint64_t subs_next = 0;
+    size_t i = 0;
+    for (; i < count && items.n < API_PAGE_BYTES; i++) {
         json.n = 0;
         if (l->wants_subs)
-            put_subs(&json, &info[i], l);
+            subs_next = put_subs(&json, &info[i], l);
         else
             put_session(&json, &info[i], l);
-        if (i > 0 && items.n + json.n > ITEMS_BYTES_MAX) {
-            is_more = true;
-            break;
-        }
         api_peer_item_put(&items, info[i].client, buf_str(&json));
     }
-    struct api_peer_answer answer = {
-        .is_more = is_more, .is_ranked = l->is_ranked, .items = buf_str(&items)};
-    api_peer_job_end(l->job, &answer);
+
+    struct api_peer_answer answer = {.is_more = is_more || i < count,
+                                     .subs_next = subs_next,
+                                     .is_ranked = l->is_ranked,
+                                     .items = buf_str(&items)};
+
+    /* An older node would take a part of the subscriptions for all.  Without an answer, it calls its list
+     * incomplete. */
+    bool is_misleading = subs_next != 0 && l->subs_from == 0;
+    api_peer_job_end(l->job, is_misleading ? NULL : &answer);
     buf_deinit(&items);
     buf_deinit(&json);
     buf_deinit(&l->filter);
@@ -190,6 +196,7 @@ void api_serve_list(struct api *api, const struct api_peer_request *request,
     struct listing *l = mem_new(sizeof *l);
     *l = (struct listing){.job = job,
                           .node = api->conf.node,
+                          .subs_from = request->subs_from,
                           .wants_subs = request->wants_subs,
                           .is_single_client = request->has_client,
                           .is_ranked = request->is_ranked};

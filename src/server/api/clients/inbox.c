@@ -40,6 +40,8 @@ static void put_messages_of_connection(struct buf *b, const struct codec_json *c
     api_put_number(b, "undeliveredMsgCount", codec_json_u64(codec_json_get(connection, "queued")));
     api_put_key(b, "topicFilters");
     codec_json_print(codec_json_get(connection, "topicFilters"), b);
+    if (codec_json_get(connection, "moreTopicFilters"))
+        api_put_bool(b, "moreTopicFilters", true);
 }
 
 static void put_messages_of_inbox(struct buf *b, const struct stores_session_info *s)

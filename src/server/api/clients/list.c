@@ -4,7 +4,10 @@
  * Every source returns its smallest client identifiers after the end of the previous page.  If a
  * source has more, clients after its last one are unknown, so the page must not go beyond it.
  *
- * Invariant: a client that exists during the whole listing is on exactly one page. */
+ * A page may end within the subscriptions of a client (subs.c).  The following pages then have only that
+ * client, until it is complete.
+ *
+ * Invariant: a client or subscription that exists during the whole listing is on exactly one page. */
 #include "api/clients/clients_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
@@ -21,7 +24,7 @@ void api_merge_put(struct api_merge *m, const struct api_merge_row *row)
     m->row = mem_grow(m->row, &m->cap, m->count + 1, sizeof *m->row);
     m->row[m->count++] =
         (struct api_merge_row){arena_dup(&m->texts, row->client), arena_dup(&m->texts, row->json),
-                               arena_dup(&m->texts, row->user), row->is_stored};
+                               arena_dup(&m->texts, row->user), row->is_stored, row->subs_next};
 }
 
 void api_merge_set_bound(struct api_merge *m, struct str last)
@@ -43,16 +46,17 @@ static int compare_clients(const void *a, const void *b)
 
 size_t api_merge_end(struct api_merge *m, size_t limit)
 {
-    size_t sessions = 0, i = 0;
+    size_t sessions = 0, bytes = 0, i = 0;
     if (m->count > 1)
         qsort(m->row, m->count, sizeof *m->row, compare_clients);
     for (; i < m->count; i++) {
         bool is_same = i > 0 && str_eq(m->row[i].client, m->row[i - 1].client);
         if (m->is_bounded && str_cmp(m->row[i].client, buf_str(&m->bound)) > 0)
             break;
-        if (!is_same && sessions == limit)
+        if (!is_same && (sessions == limit || bytes >= API_PAGE_BYTES))
             break;
         sessions += !is_same;
+        bytes += m->row[i].json.n + (m->row[i].is_stored ? m->row[i].client.n : 0);
     }
     m->is_more = m->is_bounded || i < m->count;
     return i;
@@ -74,6 +78,8 @@ struct list_request {
     struct str client;         /* p NULL: all clients */
     struct str contains, user; /* empty: any */
     uint64_t limit;
+    uint64_t subs_from;
+    bool has_later_clients; /* the page only completes `client`, and the list goes on after it */
     bool is_subs;           /* lists subscriptions instead of sessions */
     unsigned pending_parts; /* of the two sources: the nodes and the stores */
     enum outcome outcome;
@@ -113,6 +119,32 @@ static size_t put_client(const struct list_request *l, size_t i, size_t count, s
     return next;
 }
 
+/* Adds `after` if another page follows these rows. */
+static void put_after(const struct list_request *l, size_t count, struct buf *b)
+{
+    const struct api_merge_row *row = l->merge.row;
+    struct api_subs_cursor cursor = {.client = buf_str(&l->merge.bound)};
+    if (count > 0)
+        cursor.client = row[count - 1].client;
+    else if (l->has_later_clients)
+        cursor.client = l->client;
+
+    /* A row that is cut has filled the page, so it belongs to the last client. */
+    for (size_t i = 0; i < count; i++)
+        if (row[i].subs_next != 0 && (cursor.next == 0 || row[i].subs_next < cursor.next))
+            cursor.next = row[i].subs_next;
+    if (!l->merge.is_more && !l->has_later_clients && cursor.next == 0)
+        return;
+
+    struct buf text = {0};
+    if (l->is_subs)
+        api_subs_cursor_put(&text, cursor);
+    else
+        buf_put_str(&text, cursor.client);
+    api_put_text(b, "after", buf_str(&text));
+    buf_deinit(&text);
+}
+
 /* Sends the response: connected and stored sessions in one sorted page. */
 static void list_end(struct list_request *l)
 {
@@ -125,9 +157,7 @@ static void list_end(struct list_request *l)
         for (size_t i = 0; i < count;)
             i = put_client(l, i, count, &b);
         buf_put_u8(&b, ']');
-        if (l->merge.is_more)
-            api_put_text(&b, "after",
-                         count > 0 ? l->merge.row[count - 1].client : buf_str(&l->merge.bound));
+        put_after(l, count, &b);
         api_put_incomplete(&b, &l->unanswered);
         buf_put_u8(&b, '}');
         api_reply_json(l->request, &b);
@@ -170,56 +200,79 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
         api_put_uuid(&l->unanswered, NULL, node);
         return;
     }
-    for (struct str rest = answer->items; api_peer_item_next(&rest, &item);)
+    for (struct str rest = answer->items; api_peer_item_next(&rest, &item);) {
+        struct api_merge_row row = {.client = item.client, .json = item.json};
+        if (rest.n == 0)
+            row.subs_next = answer->subs_next;
         if (matches_search(l, &item))
-            api_merge_put(&l->merge,
-                          &(struct api_merge_row){.client = item.client, .json = item.json});
+            api_merge_put(&l->merge, &row);
+    }
     if (answer->is_more && item.client.n)
         api_merge_set_bound(&l->merge, item.client);
 }
 
-static void put_stored_subs(const struct list_request *l, const struct stores_session_info *s,
-                            struct buf *b)
+/* Returns as api_put_subs. */
+static uint64_t put_stored_subs(const struct list_request *l, const struct stores_session_info *s,
+                                struct buf *b)
 {
+    struct api_sub_view *selected = NULL;
+    size_t count = 0, cap = 0;
     struct stores_session_filter f;
     for (struct str rest = s->filters; stores_session_filter(&rest, &f);) {
         if (!codec_topic_subscription_is_selected(f.filter, l->filter, l->topic))
             continue;
-        api_put_sub(b, &(struct api_sub_view){s->client, stores_session_filter_spelled(&f), f.qos,
-                                              f.is_no_local, f.is_as_published, true,
-                                              s->detached_ms == 0, f.sub_id});
+        selected = mem_grow(selected, &cap, count + 1, sizeof *selected);
+        selected[count++] = (struct api_sub_view){s->client,
+                                                  stores_session_filter_spelled(&f),
+                                                  f.qos,
+                                                  f.is_no_local,
+                                                  f.is_as_published,
+                                                  true,
+                                                  s->detached_ms == 0,
+                                                  f.sub_id};
     }
+
+    uint64_t next = api_put_subs(b, selected, count, l->subs_from);
+    mem_free(selected);
+    return next;
 }
 
-/* Adds a stored session if it matches the request.  Leaders of older versions do not filter. */
-static void add_stored_session(struct list_request *l, const struct stores_session_info *s)
+/* Adds a stored session if it matches the request.  Leaders of older versions do not filter.  Returns the
+ * size of its JSON. */
+static size_t add_stored_session(struct list_request *l, const struct stores_session_info *s)
 {
-    struct buf b = {0};
     bool is_match = contains_text(s->client, l->contains) || contains_text(s->user, l->contains);
     if ((l->client.p && !str_eq(l->client, s->client)) || !is_match ||
         (l->user.n && !str_eq(l->user, s->user)))
-        return;
+        return 0;
+
+    struct buf b = {0};
+    struct api_merge_row row = {.client = s->client, .user = s->user, .is_stored = true};
     if (l->is_subs) {
-        put_stored_subs(l, s, &b);
+        row.subs_next = put_stored_subs(l, s, &b);
     } else {
         buf_put_u8(&b, '{');
         api_put_stored(&b, s);
         api_put_bool(&b, "will", s->has_will);
         buf_put_u8(&b, '}');
     }
-    api_merge_put(&l->merge,
-                  &(struct api_merge_row){s->client, buf_str(&b), s->user, .is_stored = true});
+    row.json = buf_str(&b);
+    api_merge_put(&l->merge, &row);
     buf_deinit(&b);
+    return row.json.n;
 }
 
 static void on_stored_page(void *arg, const struct stores_session_page *s)
 {
     struct list_request *l = arg;
+    size_t count = 0, bytes = 0;
     l->outcome = s->outcome;
-    for (size_t i = 0; i < s->count; i++)
-        add_stored_session(l, &s->session[i]);
-    if (s->is_more && s->count > 0 && !l->client.p)
-        api_merge_set_bound(&l->merge, s->session[s->count - 1].client);
+    while (count < s->count && bytes < API_PAGE_BYTES)
+        bytes += add_stored_session(l, &s->session[count++]);
+
+    bool is_more = s->is_more || count < s->count;
+    if (is_more && count > 0 && !l->client.p)
+        api_merge_set_bound(&l->merge, s->session[count - 1].client);
     list_part_done(l);
 }
 
@@ -227,7 +280,7 @@ static void on_stored_session(void *arg, enum outcome o, const struct stores_ses
 {
     struct list_request *l = arg;
     if (o == OUTCOME_OK)
-        add_stored_session(l, s);
+        (void)add_stored_session(l, s);
     else if (o != OUTCOME_E_NO_SESSION)
         l->outcome = o;
     list_part_done(l);
@@ -251,6 +304,8 @@ static void list_begin(struct api_request *req, const struct api_peer_request *p
         STR_PACK(&init, &init.filter, &init.topic, &init.client, &init.contains, &init.user);
     l->request = req;
     l->limit = peer_request->count_max;
+    l->subs_from = peer_request->subs_from;
+    l->has_later_clients = peer_request->has_client && api_param(req, "client_id").n == 0;
     l->is_subs = peer_request->wants_subs;
     l->pending_parts = wants_stored ? 2 : 1;
     if (wants_stored && peer_request->has_client)
@@ -319,6 +374,15 @@ void api_sub_list(struct api_request *req)
     peer_request.wants_subs = true;
     peer_request.filter = api_param_filter(req, "topic_filter");
     peer_request.client = api_param(req, "client_id");
+
+    struct api_subs_cursor cursor = api_subs_cursor_of(peer_request.after);
+    peer_request.after = cursor.client;
+    peer_request.subs_from = API_SUBS_FIRST;
+    if (cursor.next != 0) {
+        peer_request.client = cursor.client;
+        peer_request.after = STR("");
+        peer_request.subs_from = cursor.next;
+    }
     peer_request.has_client = peer_request.client.n > 0;
     list_begin(req, &peer_request, true);
 }

@@ -37,6 +37,9 @@ struct api_peer_request {
     bool has_user, has_client; /* otherwise all users and clients */
     bool wants_subs, is_unsubscribe;
     bool is_ranked; /* LIST: as in broker_clients_query; older versions ignore it */
+    /* LIST with wants_subs: the position at which a page of subscriptions begins (clients/subs.c).  Older
+     * versions ignore it, and send 0: they cannot continue within a client. */
+    uint64_t subs_from;
     uint64_t count_max;
     uint64_t conn_id, loop;  /* SUB: the connection and its event loop */
     uint64_t qos;            /* SUB */
@@ -48,13 +51,14 @@ struct api_peer_request {
 };
 
 struct api_peer_answer {
-    uint64_t count;   /* KILL: disconnected clients; TRACE: missed lines */
-    uint64_t code;    /* SUB: a code as in broker_client_subscribed */
-    bool is_new;      /* SUB */
-    bool is_more;     /* LIST */
-    bool is_ranked;   /* LIST: the node has obeyed is_ranked */
-    struct str text;  /* FACTS, TOP, TENANTS, HISTORY: a JSON object; others: one per line */
-    struct str items; /* LIST: api_peer_item_next */
+    uint64_t count;     /* KILL: disconnected clients; TRACE: missed lines */
+    uint64_t code;      /* SUB: a code as in broker_client_subscribed */
+    bool is_new;        /* SUB */
+    bool is_more;       /* LIST */
+    uint64_t subs_next; /* LIST: the last item continues at this position; 0: it is complete */
+    bool is_ranked;     /* LIST: the node has obeyed is_ranked */
+    struct str text;    /* FACTS, TOP, TENANTS, HISTORY: a JSON object; others: one per line */
+    struct str items;   /* LIST: api_peer_item_next */
 };
 
 void api_peer_request_encode(struct buf *b, const struct api_peer_request *request);

@@ -39,6 +39,7 @@ enum {
     TAG_CONNECTED_MS,
     TAG_INCLUDES_KEPT,
     TAG_KNOWN_TENANT,
+    TAG_SUBS_POSITION,
     TAG_END,
 };
 
@@ -80,6 +81,7 @@ void api_peer_request_encode(struct buf *b, const struct api_peer_request *reque
     put_nonzero(b, TAG_CONNECTED_MS, request->connected_ms);
     put_nonzero(b, TAG_INCLUDES_KEPT, request->includes_kept);
     put_nonzero(b, TAG_KNOWN_TENANT, request->needs_known_tenant);
+    put_nonzero(b, TAG_SUBS_POSITION, request->subs_from);
 }
 
 /* Fields by tag.  If a field is repeated, the last one counts. */
@@ -131,6 +133,7 @@ bool api_peer_request_decode(struct str bytes, struct api_peer_request *out)
         .wants_subs = f.number[TAG_SUBS] != 0,
         .is_unsubscribe = f.number[TAG_UNSUBSCRIBE] != 0,
         .is_ranked = f.number[TAG_RANKED] != 0,
+        .subs_from = f.number[TAG_SUBS_POSITION],
         .count_max = f.number[TAG_COUNT],
         .conn_id = f.number[TAG_CONN_ID],
         .loop = f.number[TAG_LOOP],
@@ -154,6 +157,7 @@ void api_peer_answer_encode(struct buf *b, const struct api_peer_answer *answer)
     put_nonempty(b, TAG_TEXT, answer->text);
     put_nonempty(b, TAG_ITEMS, answer->items);
     put_nonzero(b, TAG_RANKED, answer->is_ranked);
+    put_nonzero(b, TAG_SUBS_POSITION, answer->subs_next);
 }
 
 bool api_peer_answer_decode(struct str bytes, struct api_peer_answer *out)
@@ -167,6 +171,7 @@ bool api_peer_answer_decode(struct str bytes, struct api_peer_answer *out)
         .is_new = f.number[TAG_NEW] != 0,
         .is_more = f.number[TAG_MORE] != 0,
         .is_ranked = f.number[TAG_RANKED] != 0,
+        .subs_next = f.number[TAG_SUBS_POSITION],
         .text = f.bytes[TAG_TEXT],
         .items = f.bytes[TAG_ITEMS],
     };
