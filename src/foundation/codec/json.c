@@ -8,6 +8,7 @@
 
 #include "base/base64.h"
 #include "base/escape.h"
+#include "base/hex.h"
 
 static json_t *to_jansson(const struct codec_json *j)
 {
@@ -121,6 +122,14 @@ static bool is_plain(uint8_t c)
     return c >= ' ' && c <= '~' && c != '"' && c != '\\';
 }
 
+/* A client may choose megabytes of control characters for its filters, and printf is too slow for them. */
+static void put_escaped(struct buf *b, uint32_t code)
+{
+    char text[sizeof "\\u0000"] = "\\u";
+    hex_format((uint8_t[]){(uint8_t)(code >> 8), (uint8_t)code}, 2, text + 2);
+    buf_put(b, text, sizeof text - 1);
+}
+
 void codec_json_put(struct buf *b, struct str s)
 {
     uint32_t code;
@@ -137,7 +146,7 @@ void codec_json_put(struct buf *b, struct str s)
         else if (escape_is_safe(code))
             buf_put(b, s.p + i, n);
         else
-            buf_printf(b, "\\u%04x", code);
+            put_escaped(b, code);
     }
     buf_put_u8(b, '"');
 }
@@ -178,7 +187,7 @@ static int on_dump(const char *p, size_t size, void *arg)
         if (escape_is_safe(code))
             buf_put(arg, p + i, n);
         else
-            buf_printf(arg, "\\u%04x", code);
+            put_escaped(arg, code);
     }
     return 0;
 }

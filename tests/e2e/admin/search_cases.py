@@ -311,3 +311,8 @@ def test_client_with_huge_filters_is_described(w):
         assert answer["moreTopicFilters"] and 0 < len(answer["topicFilters"]) < len(filters)
     assert len(api_get(ports[0], "/explain", **D, client_id="c", topic="needle/x")["subscriptions"]) == 2
     assert sorted(row["topicFilter"] for row in pages(ports[0], "/subs", "subscriptions")[0]) == sorted(filters)
+
+    stored = Client(nodes[1].port, 4)
+    stored.connect("stored", clean=False)
+    assert set(stored.subscribe(*[(f, 0) for f in filters[:100]])) == {0}
+    assert api_get(ports[0], "/session/inbox", **D, client_id="stored")["moreTopicFilters"]

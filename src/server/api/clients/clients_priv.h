@@ -8,6 +8,9 @@
  * answer far below CLUSTER_PAYLOAD_MAX. */
 #define API_PAGE_BYTES ((size_t)4 << 20)
 
+/* The same for the filters in the description of one client, which the API also has to parse. */
+#define API_FILTERS_BYTES ((size_t)2 << 20)
+
 /* ---- subs.c ---- */
 
 struct api_sub_view {

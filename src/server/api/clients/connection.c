@@ -58,9 +58,9 @@ static void put_filters(struct buf *b, const struct broker_client_info *info, st
 {
     uint32_t put_count = 0;
     api_put_object(b, "topicFilters");
-    for (uint32_t i = 0; i < info->sub_count && b->n < 2 * API_PAGE_BYTES; i++) {
+    for (uint32_t i = 0; i < info->sub_count && b->n < 2 * API_FILTERS_BYTES; i++) {
         struct api_sub_view v = sub_view_of(info, &info->sub[i]);
-        if (b->n >= API_PAGE_BYTES && !may_explain(v.filter, topic))
+        if (b->n >= API_FILTERS_BYTES && !may_explain(v.filter, topic))
             continue;
         api_put_filter(b, &v);
         put_count++;

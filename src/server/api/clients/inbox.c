@@ -49,13 +49,17 @@ static void put_messages_of_inbox(struct buf *b, const struct stores_session_inf
     struct stores_session_filter f;
     api_put_number(b, "undeliveredMsgCount", s->queue_count);
     api_put_object(b, "topicFilters");
-    for (struct str rest = s->filters; stores_session_filter(&rest, &f);)
+    struct str rest = s->filters;
+    while (b->n < API_FILTERS_BYTES && stores_session_filter(&rest, &f))
         api_put_filter(b, &(struct api_sub_view){.filter = stores_session_filter_spelled(&f),
                                                  .qos = f.qos,
                                                  .is_no_local = f.is_no_local,
                                                  .is_as_published = f.is_as_published,
                                                  .sub_id = f.sub_id});
     buf_put_u8(b, '}');
+
+    if (stores_session_filter(&rest, &f))
+        api_put_bool(b, "moreTopicFilters", true);
 }
 
 /* Adds the remaining fields of BifroMQ's InboxState, under BifroMQ's names. clean may be NULL. */
