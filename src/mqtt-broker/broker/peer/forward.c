@@ -8,6 +8,10 @@
  * A batch for which no publish waits needs no reply of its own: the receiver takes no batch behind a
  * gap, so the reply to a later one confirms it too.
  *
+ * No publish waits for QoS 0, so a camera could fill the link with half a minute of pictures, and the
+ * messages of all other clients would wait behind them. While the link works but is *congested*, such
+ * messages therefore count at the gate of the links until they are confirmed.
+ *
  * Publishes do not wait for a process that is unresponsive or silent (reach.c). Their messages still go
  * to it, but may be lost, so it is told that its subscribers of QoS 1 and 2 may have missed some.
  *
@@ -50,6 +54,11 @@
 /* A reply is requested after so many bytes, or so long after the first batch without one. */
 #define CONFIRM_BYTES ((size_t)256 << 10)
 #define CONFIRM_USEC (500 * USEC_MSEC)
+/* A link is congested if a reply has taken so long, or a burst has left so many bytes, */
+#define CONGESTED_USEC (150 * USEC_MSEC)
+#define CONGESTED_BYTES ((size_t)2 << 20)
+#define STALLED_USEC                                                                               \
+    USEC_SEC /* unless it has stalled: a node that hangs must not slow publishers */
 
 enum forward_state {
     FORWARD_FLOWING,
@@ -72,7 +81,8 @@ struct broker_forward {
     usec_t progress_at;                    /* the last reply, or when the wait for one began */
     usec_t absent_at;                      /* when a retry last found this loop absent */
     usec_t watched_until;                  /* even if no publish waits */
-    bool has_backlog;                      /* as of the last reply */
+    bool has_backlog, was_reply_late;      /* as of the last reply */
+    struct list waiters; /* broker_forward_waiter, in the order of their batches */
     /* when the process last missed a message; 0: it knows of all such messages */
     usec_t missed_at[BROKER_MISSED_COUNT];
     struct broker_reach *reach; /* NULL: no reply was late yet */
@@ -157,6 +167,22 @@ static void batch_end(struct broker_forward *f, struct broker_peer_batch *b)
 static void schedule_retry(struct broker_forward *f, usec_t delay)
 {
     net_timer_set_by(f->loop->net, &f->retry_timer, usec_add(broker_loop_now(f->loop), delay));
+}
+
+static void waiters_end(struct broker_forward *f, uint64_t last_number)
+{
+    for (struct broker_forward_waiter *w;
+         (w = list_first(&f->waiters, struct broker_forward_waiter, link)) &&
+         w->batch_number <= last_number;) {
+        list_del(&w->link);
+        w->done(f->loop, w);
+    }
+}
+
+static bool is_making_progress(const struct broker_forward *f)
+{
+    return f->state == FORWARD_FLOWING &&
+           usec_until(f->progress_at, broker_loop_now(f->loop)) < STALLED_USEC;
 }
 
 static void mark_broken(struct broker_forward *f)
@@ -272,6 +298,9 @@ static void on_reply(void *arg, int outcome, struct str reply)
 
     f->has_backlog = str_has_prefix(reply, BROKER_PEER_REPLY_BACKLOG);
     f->progress_at = broker_loop_now(f->loop);
+    f->was_reply_late = usec_until(b->first_sent_at, f->progress_at) > CONGESTED_USEC;
+    waiters_end(f, b->number);
+
     list_each_item (earlier, &f->sent, struct broker_peer_batch, link) {
         if (earlier == b)
             break;
@@ -395,6 +424,11 @@ static void release_publishes(struct broker_forward *f)
 static void on_watch_timer(void *arg, usec_t now)
 {
     struct broker_forward *f = arg;
+    if (!is_making_progress(f))
+        waiters_end(f, UINT64_MAX);
+    if (!list_empty(&f->waiters))
+        net_timer_set(f->loop->net, &f->watch_timer, now + WATCH_USEC);
+
     if (f->awaited_bytes == 0 && now >= f->watched_until && !broker_reach_is_silent(f->reach)) {
         f->reach = broker_reach_free(f->reach);
         return;
@@ -546,6 +580,7 @@ static void recover(struct broker_forward *f)
 
 static void forward_free(struct broker_forward *f)
 {
+    waiters_end(f, UINT64_MAX);
     net_timer_del(f->loop->net, &f->retry_timer);
     net_timer_del(f->loop->net, &f->confirm_timer);
     net_timer_del(f->loop->net, &f->watch_timer);
@@ -595,6 +630,7 @@ static struct broker_forward *forward_ensure(struct broker_loop *l, const struct
     f->epoch = to->epoch;
     list_init(&f->sent);
     list_init(&f->unsent);
+    list_init(&f->waiters);
     net_timer_init(&f->retry_timer, on_retry_timer, f);
     net_timer_init(&f->confirm_timer, on_confirm_timer, f);
     net_timer_init(&f->watch_timer, on_watch_timer, f);
@@ -648,6 +684,24 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
         message.from_conn_id = send->from_conn_id;
     broker_peer_batch_add(open_ensure(f), &r, message);
     return true;
+}
+
+bool broker_forward_is_congested(struct broker_loop *l, const struct dist_node *to)
+{
+    const struct broker_forward *f = forward_find(l, to);
+    if (likely(!f || f->unawaited_bytes <= BACKLOG_BYTES))
+        return false;
+    return (f->was_reply_late || f->unawaited_bytes > CONGESTED_BYTES) && is_making_progress(f) &&
+           must_wait(f);
+}
+
+void broker_forward_await(struct broker_loop *l, const struct dist_node *to,
+                          struct broker_forward_waiter *w)
+{
+    struct broker_forward *f = forward_find(l, to);
+    w->batch_number = f->last_number + (f->open != NULL);
+    list_push_back(&f->waiters, &w->link);
+    net_timer_set_by(l->net, &f->watch_timer, broker_loop_now(l) + WATCH_USEC);
 }
 
 bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to)

@@ -27,6 +27,19 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
                          const struct broker_loop_link_send *send,
                          const struct broker_forward_ops *ops, void *arg);
 
+/* Tells whether messages that no publish waits for pile up, although that node confirms them. */
+bool broker_forward_is_congested(struct broker_loop *l, const struct dist_node *to);
+
+struct broker_forward_waiter {
+    struct list link;
+    uint64_t batch_number;
+    void (*done)(struct broker_loop *l, struct broker_forward_waiter *w);
+};
+
+/* For a congested link. Calls w->done later: when the node has the messages sent so far, or stalls. */
+void broker_forward_await(struct broker_loop *l, const struct dist_node *to,
+                          struct broker_forward_waiter *w);
+
 /* Tells whether that node has reported a subscriber with a backlog, or is behind with the batches
  * of this loop. */
 bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to);

@@ -8,6 +8,7 @@
 
 #include "base/mem.h"
 #include "broker/deliver/loop_link_priv.h"
+#include "broker/peer/forward_priv.h"
 #include "broker/publish/estimate_priv.h"
 #include "broker/publish/publishing_priv.h"
 #include "broker/publish/slowed_priv.h"
@@ -25,6 +26,13 @@
 /* A message to a loop that is behind. */
 struct loop_ticket {
     struct list link;
+    struct broker_tenant *tenant;
+    struct gate_ticket ticket;
+};
+
+/* A message of QoS 0 on a congested link to another node. */
+struct node_ticket {
+    struct broker_forward_waiter waiter;
     struct broker_tenant *tenant;
     struct gate_ticket ticket;
 };
@@ -90,12 +98,6 @@ bool broker_admission_is_blocked(struct broker_conn *c, size_t bytes, bool is_fi
         return true;
     }
     return false;
-}
-
-bool broker_admission_is_idle(const struct broker_loop *l)
-{
-    const struct broker_admission *a = &l->publish.admission;
-    return gate_is_idle(&a->gate[BROKER_GATE_STORES]) && gate_is_idle(&a->gate[BROKER_GATE_LINKS]);
 }
 
 bool broker_admission_ask(const struct broker_publishing *p, size_t receiver_count)
@@ -338,6 +340,25 @@ void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned t
         return;
     a->gate[BROKER_GATE_LINKS].is_blocked = true;
     broker_loop_link_await(p->loop, loops_caught_up, NULL);
+}
+
+static void node_ticket_end(struct broker_loop *l, struct broker_forward_waiter *waiter)
+{
+    struct node_ticket *t = container_of(waiter, struct node_ticket, waiter);
+    broker_admission_finish(l, t->tenant, BROKER_GATE_LINKS, &t->ticket);
+    mem_free(t);
+}
+
+void broker_admission_sent_to_node(const struct broker_publishing *p, const struct dist_node *to)
+{
+    if (likely(!broker_forward_is_congested(p->loop, to)))
+        return;
+
+    struct node_ticket *t = mem_new(sizeof *t);
+    t->waiter.done = node_ticket_end;
+    t->tenant = p->tenant;
+    broker_admission_charge(p, BROKER_GATE_LINKS, &t->ticket, 0);
+    broker_forward_await(p->loop, to, &t->waiter);
 }
 
 void broker_admission_init(struct broker_loop *l)

@@ -7,19 +7,25 @@
 
 struct broker_publishing;
 struct broker_waiting;
+struct dist_node;
 
 void broker_admission_init(struct broker_loop *l);
 void broker_admission_deinit(struct broker_loop *l);
+
+/* True: no gate would make a message wait. */
+static inline bool broker_admission_is_idle(const struct broker_loop *l)
+{
+    const struct gate *gate = l->publish.admission.gate;
+    return gate_is_idle(&gate[BROKER_GATE_STORES]) && gate_is_idle(&gate[BROKER_GATE_LINKS]);
+}
 
 /* Tells whether a PUBLISH of this size must stay unread. The turn of c then resumes its reading. */
 bool broker_admission_is_blocked(struct broker_conn *c, size_t bytes, bool is_first);
 static inline bool broker_admission_must_wait(struct broker_conn *c, size_t bytes, bool is_first)
 {
-    const struct gate *gate = c->loop->publish.admission.gate;
     if (c->publish.flows && unlikely(c->publish.flows->broadcast_cost > 0))
         return broker_admission_is_blocked(c, bytes, is_first);
-    return !(gate_is_idle(&gate[BROKER_GATE_STORES]) && gate_is_idle(&gate[BROKER_GATE_LINKS])) &&
-           broker_admission_is_blocked(c, bytes, is_first);
+    return !broker_admission_is_idle(c->loop) && broker_admission_is_blocked(c, bytes, is_first);
 }
 bool broker_admission_is_waiting(const struct broker_conn *c);
 
@@ -49,6 +55,8 @@ void broker_admission_end_broadcast(const struct broker_waiting *w);
 
 /* The message is on its way to another loop. It is charged only if that loop is behind. */
 void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned to);
+/* The same for a message to another node that no publish waits for. */
+void broker_admission_sent_to_node(const struct broker_publishing *p, const struct dist_node *to);
 
 /* Call it when the connection is freed. */
 void broker_admission_drop(struct broker_conn *c);
@@ -57,9 +65,7 @@ void broker_admission_drop(struct broker_conn *c);
  * until a call with no receivers. */
 void broker_admission_plan_broadcast(struct broker_waiting *w, size_t receiver_count);
 
-/* For messages without a connection. True: no gate would make one wait. */
-bool broker_admission_is_idle(const struct broker_loop *l);
-/* False: p->flows wait at a gate, and must ask again when their on_turn is called. */
+/* For a message without a connection. False: p->flows wait at a gate, and must ask again when their on_turn is called. */
 must_use bool broker_admission_ask(const struct broker_publishing *p, size_t receiver_count);
 void broker_admission_leave(struct broker_loop *l, const struct broker_tenant *tenant,
                             struct broker_flows *flows);

@@ -345,8 +345,11 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
                                     const struct broker_loop_link_send *send)
 {
     static const struct broker_forward_ops ops = {forward_done, is_obsolete};
-    if (!must_arrive(p))
-        return broker_forward_send(p->loop, to, send, NULL, NULL);
+    if (!must_arrive(p)) {
+        bool is_sent = broker_forward_send(p->loop, to, send, NULL, NULL);
+        broker_admission_sent_to_node(p, to);
+        return is_sent;
+    }
     if (!broker_forward_must_wait(p->loop, to)) {
         if (p->msg->qos > 0)
             broker_forward_note_missed(p->loop, to, BROKER_MISSED_BY_ACKNOWLEDGING);
