@@ -75,9 +75,12 @@ sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
 release-check: all ## before a release, some hours: the full suite, long searches, simulators under sanitizers, the whole lab
 	@TEST_TIMEOUT=28800 scripts/ci/run-tests "scripts/check all" "$(MAKE) -s sim-long" \
 	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" scripts/soak "tests/e2e/chaos --minutes 60" \
+	  "$(MAKE) -s check-greedy" \
 	  tests/lab/run "tests/lab/run --trixie" "$(MAKE) -s fuzz-million" \
 	  "tests/lab/run --rpm" "$(MAKE) -s container-check" scripts/ci/check-arm64 scripts/ci/check-newest \
 	  scripts/ci/check-oldest
+check-greedy: all ## one client, stranger or operator goes to the limits: no node or other tenant may suffer (MINUTES=30)
+	@tests/greedy/run --seconds $$(($${MINUTES:-30} * 60)) $(GREEDY_ARGS)
 check-arm64: ## the packages for arm64 under qemu-user, also in a cluster with nodes of this host (root)
 	@scripts/ci/check-arm64
 check-newest: ## a build with the newest gcc, libconfig and OpenSSL of conda-forge, and Fedora's hardening flags
@@ -122,6 +125,6 @@ soak: all ## 30 minutes with all features, a rolling upgrade and all faults: not
 	@scripts/soak
 
 FORCE:
-.PHONY: FORCE soak support tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-arm64 check-newest check-oldest canaries unit-programs \
+.PHONY: FORCE soak support tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-greedy check-arm64 check-newest check-oldest canaries unit-programs \
   tsan-programs tsan check check-quick check-units quick-sanitized-programs quick-plain-programs lab chaos spread scale torture
 -include $(wildcard $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d $(B)/t/unit/*/*/*.d)

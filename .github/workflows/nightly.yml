@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [asan, unit, tsan, canaries, storage, sick, slow, timing, large, libraries, setup, console, keycloak, kafka, workflow, demo, lab]
+        part: [asan, unit, tsan, canaries, storage, sick, greedy, slow, timing, large, libraries, setup, console, keycloak, kafka, workflow, demo, lab]
     uses: ./.github/workflows/part.yml
     with:
       part: ${{ matrix.part }}
