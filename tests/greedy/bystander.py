@@ -62,10 +62,14 @@ class Visitor(threading.Thread):
                 self.visit()
                 self.has_visited.set()
                 self.stopping.wait(PAUSE)
+            self.finish()
         except FAILURES as e:
             self.began = None
             self.report("bystander refused", "%s, instead of %s: %s %s" % (self.name, self.activity, type(e).__name__, e))
         self.has_visited.set()
+
+    def finish(self):
+        """Runs once, after the load."""
 
 
 class Device(Visitor):
@@ -147,8 +151,11 @@ class Operator(Visitor):
             self.cookie = self.ask("POST", "/console/session", CONSOLE_HEADER, body).getheader("Set-Cookie").split(";")[0]
 
         self.ask("GET", "/readyz", {})
-        self.ask("GET", "/stores", {**CONSOLE_HEADER, "Cookie": self.cookie})
         self.stopping.wait(2 * PAUSE)
+
+    def finish(self):
+        """The session was unused meanwhile, so it is the first one that the sign-ins of others could displace."""
+        self.ask("GET", "/stores", {**CONSOLE_HEADER, "Cookie": self.cookie})
 
 
 class Bystander:

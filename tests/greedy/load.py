@@ -10,6 +10,7 @@ from wire import Connection
 
 PUBLISH_WINDOW = 100  # below the Receive Maximum of a node
 BATCH_BYTES = 1 << 18
+PACKET_BYTES_MAX = 8000000  # a node closes the connection at the header of a much larger packet
 OPENING_MAX = 100  # further connections would overflow the backlog of a listener, and wait a second for the kernel
 
 # Bytes for each item, from "Sizing" in docs/LIMITS.md.
@@ -71,7 +72,8 @@ class Load:
         await self.for_each(range(self.plan.subscribers), work)
 
     async def send_filters(self, number, build):
-        filters, size = self.shapes.filters(number), self.plan.filters_per_packet
+        filters = self.shapes.filters(number)
+        size = min(self.plan.filters_per_packet, PACKET_BYTES_MAX // (len(filters[-1]) + 8))
         self.note_subscriptions(number, filters)
         for at in range(0, len(filters), size):
             await self.subscribers[number].request(build(filters[at:at + size]))

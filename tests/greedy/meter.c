@@ -117,10 +117,11 @@ static void on_timer(int number)
     turn_report();
 }
 
-static void on_crash(int number)
+void abort(void)
 {
     stack_sample(&readings->crash);
-    raise(number);
+    ((void (*)(void))dlsym(RTLD_NEXT, "abort"))();
+    __builtin_unreachable();
 }
 
 static void loop_init(int poll_fd)
@@ -212,9 +213,6 @@ __attribute__((constructor)) static void meter_init(void)
     stack_sample(&first);
 
     sigaction(SIGPROF, &(struct sigaction){.sa_handler = on_timer, .sa_flags = SA_RESTART}, NULL);
-    struct sigaction crash = {.sa_handler = on_crash, .sa_flags = SA_RESETHAND};
-    sigaction(SIGABRT, &crash, NULL);
-    sigaction(SIGSEGV, &crash, NULL);
 
     /* SIGTERM must reach the threads of the node, not this one. */
     sigset_t all, before;

@@ -15,7 +15,7 @@ SIZES = {
     "subscribers": (3, [1000, 3000]),
     "publishers": (2, [300, 1000]),
     "connections": (2, [40, 300, 1000]),
-    "id_length": (16, [2000, 65000, 65535]),
+    "id_length": (16, [2000, 20000, 65000]),
     "user_length": (8, [1000, 30000]),
     "filters": (2, [10000]),
     "topic_length": (0, [800, 4096]),
@@ -33,7 +33,7 @@ SIZES = {
 }
 SWITCHES = ("overlap", "retained", "slow", "not_reading", "not_finishing", "fragments")
 
-# For each subject: its weight, the dimensions of which one is always at its limit, and further ones that matter.
+# For each subject: its weight, the dimensions that are always at their limits, and further ones that matter. Repeated ones are likelier.
 SUBJECTS = {
     "subscriptions": (5, ["filters"], ["id_length", "topic_length", "depth", "overlap", "groups"]),
     "messages": (3, ["messages"], ["subscribers", "topic_length", "depth", "payload", "properties", "retained", "not_reading"]),
@@ -41,7 +41,7 @@ SUBJECTS = {
     "wills": (2, ["publishers"], ["subscribers", "will_length", "retained", "properties", "overlap"]),
     "backlog": (2, ["messages"], ["subscribers", "payload", "groups"]),
     "answers": (4, ["not_reading"], ["volume", "connections"]),
-    "unfinished": (3, ["connections"], ["not_finishing", "not_finishing", "payload", "payload", "slow"]),
+    "unfinished": (3, ["connections", "payload"], ["not_finishing", "not_finishing", "not_finishing", "slow"]),
     "operator": (3, ["requests"], ["connections", "id_length", "topic_length", "depth", "filters", "payload", "properties",
                                    "subscribers", "not_reading"]),
 }
@@ -56,7 +56,7 @@ UNIT_LISTENERS = {**dict.fromkeys(["connect", "pingreq", "publish", "publish_qos
                   **dict.fromkeys(["console_file", "open_route", "wrong_sign_in"], ADMIN_PORTS),
                   "tls_hello": ("tls", "wss", "https"), "proxy_header": ("proxy",)}
 
-# By subject and actor: small units that a node must answer or skip, and large ones that it must collect. Repeated ones are likelier.
+# By subject and actor: small units that a node must answer or skip, and large ones that it must collect.
 UNITS = {
     ("answers", "client"): ["pingreq", "pingreq", "pingreq", "publish", "publish_qos2", "pubrel", "subscribe", "unsubscribe", "ws_ping"],
     ("answers", "stranger"): ["ws_ping", "ws_ping", "ws_pong", "ws_empty", "console_file", "console_file", "open_route", "wrong_sign_in"],
@@ -70,7 +70,7 @@ CLUSTER_CHANGES = ("PUT /role", "PUT /tenant")
 LIVE_ROUTES = ("GET /trace", "GET /messages")
 
 TENANT_LIMITS = {"maxMemory": 16 * MIB, "maxQueueBytes": MIB, "maxSessions": 5000, "maxSubscriptions": 40000, "maxRetainedBytes": 32 * MIB}
-TENANT_FEATURES = {"responseInformation": '"reply/%u/%c"', "PresenceEnabled": 1, "CopyPerSubscription": 1, "SessionPerUser": 1,
+TENANT_FEATURES = {"responseInformation": '"%c/%u/reply/%c"', "PresenceEnabled": 1, "CopyPerSubscription": 1, "SessionPerUser": 1,
                    "MaxTopicAlias": 65535}
 
 
@@ -112,8 +112,8 @@ class Plan:
 
     def draw_dimensions(self, chance):
         _, leading, related = SUBJECTS[self.subject]
-        self.extremes = [chance.choice(leading)]
-        count = chance.choice([2, 3, 3])
+        self.extremes = list(leading)
+        count = max(chance.choice([2, 3, 3]), len(leading) + 1)
         while len(self.extremes) < count:
             # Some faults need a pair of dimensions that nobody has thought related.
             name = chance.choice(related if chance.random() < 0.85 else self.effective_dimensions())
@@ -205,6 +205,9 @@ class Plan:
 
     def fit(self, chance):
         """Shrinks numbers until the round fits into some seconds, and its stored state into the cap on memory."""
+        if self.listener in ("tls", "wss"):  # the handshakes would use up the time of the step
+            self.subscribers = min(self.subscribers, 1000)
+
         def subscription_bytes():
             return self.subscribers * self.filters * (self.topic_bytes() + self.id_length + self.group_length)
 

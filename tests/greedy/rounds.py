@@ -167,7 +167,8 @@ class Round:
         try:
             self.testbed.launch()
         except (RuntimeError, AssertionError) as e:
-            self.add([Finding("node does not start", " ".join(str(e).split())[-300:])])
+            cause = next(checks.ended_nodes(self.testbed), Finding(None, " ".join(str(e).split())[-300:]))
+            self.add([cause._replace(kind="node does not start")])
             return False
 
         self.check_nodes("restart")
