@@ -3,13 +3,15 @@ import contextlib
 import functools
 import http.client
 import json
+import random
 import subprocess
 import urllib.parse
 
+from api import socket_request
 from ctl import ctl
 from plan import LIVE_ROUTES, reading_routes
 from routes import VALUE, endpoints
-from testbed import GREEDY_TENANT, call, operator_token
+from testbed import GREEDY_TENANT, operator_token
 
 CONSOLE_HEADER = {"X-Bilrost-Console": "1"}
 RECORD_BYTES = 1024  # a user, role, ban or queue may cost as much as a stored session
@@ -20,10 +22,6 @@ QUEUE_FILTERS_MAX = 256
 def http_request(line, headers={}, body=b""):
     lines = [line + " HTTP/1.1", "Host: 127.0.0.1", "Content-Length: %d" % len(body), *("%s: %s" % item for item in headers.items())]
     return "\r\n".join(lines + ["", ""]).encode() + body
-
-
-def bearer(token):
-    return {"Authorization": "Bearer " + token}
 
 
 @functools.cache
@@ -77,7 +75,7 @@ def greedy_request(load, token, number):
         load.note_retained(shapes.topic(number))
     elif route.startswith("PUT"):
         load.items["record", number] = (TENANT_BYTES if route == "PUT /tenant" else RECORD_BYTES, len(line) + len(body))
-    return http_request(line, bearer(token), body)
+    return http_request(line, {"Authorization": "Bearer " + token}, body)
 
 
 async def send_requests(load, first):
@@ -103,25 +101,26 @@ async def send_requests(load, first):
 def attempt(node, method, path):
     """Any status is right, as the load may have left nothing to show. The checks watch the nodes meanwhile."""
     with contextlib.suppress(OSError, http.client.HTTPException):
-        call(node, method, path, bearer(operator_token("curious", "cluster-admin")))
+        socket_request(node.dir, path, method)
 
 
 def listings(testbed, shapes):
     """The calls of an operator who looks at everything, as functions."""
     node = testbed.nodes[shapes.plan.seed % len(testbed.nodes)]
+    paths = []
     for route in reading_routes():
-        if route in LIVE_ROUTES:
-            continue
-
-        paths = [target(route, shapes, 0), target(route, shapes, 0, optional=["tenant_id", "limit", "payload"]),
-                 target(route, shapes, 0, optional=["topic", "limit"], limit=200)]
-        for path in dict.fromkeys(paths):
-            yield functools.partial(attempt, node, "GET", path)
+        if route not in LIVE_ROUTES:
+            paths += [target(route, shapes, 0), target(route, shapes, 0, optional=["tenant_id", "limit", "payload"]),
+                      target(route, shapes, 0, optional=["topic", "limit"], limit=200)]
 
     def export():
         with contextlib.suppress(subprocess.TimeoutExpired):
             ctl(testbed.world, node, "--tenant", GREEDY_TENANT, "export")
-    yield export
+
+    # After a heavy load the time does not suffice for all calls, so each round begins with other ones.
+    calls = [export] + [functools.partial(attempt, node, "GET", path) for path in dict.fromkeys(paths)]
+    random.Random(shapes.plan.seed).shuffle(calls)
+    return calls
 
 
 def removals(testbed, shapes):
