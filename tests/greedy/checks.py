@@ -3,6 +3,7 @@ import collections
 
 from meter import symbols
 from plan import MIB
+from testbed import last_log_line
 
 TURN_USEC_MAX = 100000
 UNCOUNTED_BYTES = 200 * 1000 * 1000  # beside memory_max, by docs/LIMITS.md
@@ -29,8 +30,7 @@ def allowed_bytes(plan, loads):
 def ended_nodes(testbed):
     for number, node in enumerate(testbed.nodes, 1):
         if node.process.poll() is not None:
-            last_line = node.tail(300).strip().rpartition("\n")[2]
-            yield Finding("node ends", "node %d has ended with %d: %s" % (number, node.process.returncode, last_line),
+            yield Finding("node ends", "node %d has ended with %d: %s" % (number, node.process.returncode, last_log_line(node)),
                           symbols(testbed.broker, node.meter.crash))
 
 

@@ -17,6 +17,7 @@ CONSOLE_HEADER = {"X-Bilrost-Console": "1"}
 RECORD_BYTES = 1024  # a user, role, ban or queue may cost as much as a stored session
 TENANT_BYTES = 65536  # a tenant has its counters and settings in each event loop
 QUEUE_FILTERS_MAX = 256
+PAGE_LENGTHS = (100, 200, 1000)  # the routes differ in the longest page that they allow
 
 
 def http_request(line, headers={}, body=b""):
@@ -31,9 +32,9 @@ def parameters_by_route():
 
 def target(route, shapes, number, optional=(), **values):
     """The path of a route with its required parameters and these optional ones. They name the things of the load."""
-    values = {**VALUE, "tenant_id": GREEDY_TENANT, "client_id": shapes.identifier("s", number), "topic": shapes.topic(number),
+    values = {**VALUE, "tenant_id": GREEDY_TENANT, "client_id": shapes.session_name(number), "topic": shapes.topic(number),
               "topic_filter": "#", "name": shapes.identifier("q", number)[-128:], "user_id": shapes.identifier("u", number),
-              "role_id": shapes.identifier("o", number)[-128:], "qos": shapes.plan.qos, "limit": 1000, "payload": "true", **values}
+              "role_id": shapes.identifier("o", number)[-128:], "qos": shapes.plan.qos, "limit": 100, "payload": "true", **values}
     query = {name: values[name] for name, is_required in parameters_by_route()[route].items() if is_required or name in optional}
     return route.split()[1] + "?" + urllib.parse.urlencode(query)
 
@@ -53,7 +54,7 @@ def greedy_request(load, token, number):
         values["client_id"] = shapes.identifier("a", number)
         load.note_subscriptions(("api", number), shapes.filters(number))
     elif route == "PUT /sub":
-        values.update(client_id=shapes.identifier("s", number % plan.subscribers), topic_filter=shapes.filter(0, number))
+        values.update(client_id=shapes.session_name(number % plan.subscribers), topic_filter=shapes.filter(0, number))
         load.note_subscriptions(("api", number), [values["topic_filter"]])
     elif route == "PUT /queue/named":
         filters = shapes.filters(number)[:QUEUE_FILTERS_MAX]
@@ -110,8 +111,8 @@ def listings(testbed, shapes):
     paths = []
     for route in reading_routes():
         if route not in LIVE_ROUTES:
-            paths += [target(route, shapes, 0), target(route, shapes, 0, optional=["tenant_id", "limit", "payload"]),
-                      target(route, shapes, 0, optional=["topic", "limit"], limit=200)]
+            paths += [target(route, shapes, 0), target(route, shapes, 0, optional=["topic"])]
+            paths += [target(route, shapes, 0, optional=["tenant_id", "limit", "payload"], limit=limit) for limit in PAGE_LENGTHS]
 
     def export():
         with contextlib.suppress(subprocess.TimeoutExpired):

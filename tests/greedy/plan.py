@@ -230,10 +230,13 @@ class Plan:
                 name = chance.choice([name for name in names if getattr(self, name) > SIZES[name][0]])
                 setattr(self, name, max(getattr(self, name) * 3 // 4, SIZES[name][0]))
 
-    def tenth(self):
-        """The same round with a tenth of one dimension. With two, a hundredth of the cost would be right."""
+    def fraction(self, divisor):
+        """The same round with less of one dimension, or None. Only one shrinks, as a cost may rightly be the product of two."""
+        if not self.scaled or getattr(self, self.scaled) < divisor:
+            return None
+
         small = copy.copy(self)
-        setattr(small, self.scaled, getattr(self, self.scaled) // 10)
+        setattr(small, self.scaled, getattr(self, self.scaled) // divisor)
         return small
 
     def __str__(self):

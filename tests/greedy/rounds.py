@@ -129,18 +129,27 @@ class Round:
                 sum(not c.is_closed for c in load.connections), len(load.connections), sum(c.answer_count for c in load.connections)))
         return costs, complete_count
 
+    def compare(self, small_costs, costs):
+        for small_cost, cost in zip(small_costs, costs):
+            self.add(checks.steep_growth(self.plan, small_cost, cost))
+
     async def apply_load(self):
-        small_costs = []
-        if self.plan.scaled:
-            small = Load(self.plan.tenth(), self.testbed, "a")
-            costs, complete_count = await self.run_steps(small, SMALL_STEP_SECONDS, "a tenth of ")
-            small_costs = costs[:complete_count]
-            await self.perform("a tenth of close", self.close(small), SMALL_STEP_SECONDS)
+        # If a tenth is expensive already, the full pass is cut off before it has cost twenty times as much. A hundredth then shows it.
+        previous_costs = []
+        for divisor, prefix, label in (100, "c", "a hundredth of "), (10, "a", "a tenth of "):
+            if not (plan := self.plan.fraction(divisor)):
+                continue
+            load = Load(plan, self.testbed, prefix)
+            costs, complete_count = await self.run_steps(load, SMALL_STEP_SECONDS, label)
+            self.compare(previous_costs, costs)
+
+            # Work that remains from this pass, such as its wills, would count for the next one.
+            has_settled = await self.perform(label + "close", self.close(load), SMALL_STEP_SECONDS)
+            previous_costs = costs[:complete_count] if has_settled else []
 
         load = Load(self.plan, self.testbed, "b")
         costs, _ = await self.run_steps(load, STEP_SECONDS, "")
-        for small_cost, cost in zip(small_costs, costs):
-            self.add(checks.steep_growth(self.plan, small_cost, cost))
+        self.compare(previous_costs, costs)
 
         await self.call_all("lists", operators.listings(self.testbed, load.shapes))
         await self.perform("close", self.close(load), STEP_SECONDS)

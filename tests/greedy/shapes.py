@@ -20,7 +20,8 @@ class Shapes:
     def __init__(self, plan, prefix):
         self.plan, self.prefix = plan, prefix
         self.payload = random.Random(plan.seed).randbytes(plan.payload)  # the stores would compress a pattern
-        self.token = client_token(GREEDY_TENANT, "u" * plan.user_length)
+        self.user = "u" * plan.user_length
+        self.token = client_token(GREEDY_TENANT, self.user)
         self.user_properties = [(USER_PROPERTY, ("k", "v" * plan.property_length))] * plan.properties
         self.message_properties = self.properties(self.user_properties)
 
@@ -30,6 +31,11 @@ class Shapes:
     def identifier(self, role, number):
         """Long names differ only at their end, where a comparison finds it last."""
         return ("%s%s%d" % (self.prefix, role, number)).rjust(self.plan.id_length, "i")
+
+    def session_name(self, number):
+        """What the API calls the session of a subscriber."""
+        identifier = self.identifier("s", number)
+        return self.user + "/" + identifier if "SessionPerUser" in self.plan.tenant else identifier
 
     def branch(self, owner, number, overlap_levels):
         """All levels of a topic or filter but the last one."""

@@ -59,6 +59,10 @@ def call(node, method, target, headers, body=None):
     return response
 
 
+def last_log_line(node):
+    return node.tail(300).strip().rpartition("\n")[2]
+
+
 class Testbed:
     """Each node has its readings in .meter, and the address of each kind of listener in .addresses."""
 
@@ -116,7 +120,7 @@ class Testbed:
         if self.plan.stops_gently:  # only the first node, as the last ones would wait for a quorum
             try:
                 if code := self.nodes[0].terminate():
-                    problem = "node 1 exits with %d after SIGTERM" % code
+                    problem = "node 1 exits with %d after SIGTERM: %s" % (code, last_log_line(self.nodes[0]))
             except subprocess.TimeoutExpired:
                 problem = "node 1 does not stop after SIGTERM"
 
