@@ -95,18 +95,20 @@ static void publish_until_queued(unsigned id, char topic, unsigned qos, size_t c
     ck_assert_uint_ge(queue_len(id), count);
 }
 
-/* Opens and closes a TCP connection. Returns false if the broker refused it. */
+/* Connects and leaves. Returns false if the broker refused the client. */
 static bool try_connect(void)
 {
-    uint64_t before = metric_sum(METRIC_REFUSED);
+    static const uint8_t connect[] = {0x10, 13, 0, 4, 'M', 'Q', 'T', 'T', 4, 2, 0, 0, 0, 1, '!'};
     struct broker_loop *l = fixture_broker->loop;
     uint64_t conns = l[0].conn_count + l[1].conn_count;
+    uint8_t connack[4];
     int fd = clients_socket(0);
-    FIXTURE_UNTIL(metric_sum(METRIC_REFUSED) > before || l[0].conn_count + l[1].conn_count > conns);
-    bool is_accepted = metric_sum(METRIC_REFUSED) == before;
+    ck_assert_int_eq(send(fd, connect, sizeof connect, 0), sizeof connect);
+    FIXTURE_UNTIL(recv(fd, connack, sizeof connack, MSG_DONTWAIT) == sizeof connack);
+
     close(fd);
     FIXTURE_UNTIL(l[0].conn_count + l[1].conn_count == conns);
-    return is_accepted;
+    return connack[3] == 0;
 }
 
 /* Checks how often the broker took each step (slow, shed, refuse) since the last call. If `where`
@@ -172,8 +174,11 @@ START_TEST(memory_limits_apply_step_by_step)
     ck_assert(try_connect());
     expect_steps("13/16", true, 2, false);
 
-    memory_fill(14);
+    memory_fill(14); /* no client has this memory, so none can give way */
     publish('x', 0, 1);
+    FIXTURE_UNTIL(fixture_broker->shortage.full_since != 0);
+    fixture_broker->shortage.full_since -= 3 * USEC_SEC;
+    FIXTURE_UNTIL(fixture_broker->shortage.is_hopeless);
     ck_assert(!try_connect());
     ck_assert_uint_eq(event_count(EVENT_RESOURCE_THROTTLED), throttled + 1);
     expect_steps("14/16", true, 0, true);
@@ -203,6 +208,27 @@ START_TEST(memory_limits_apply_step_by_step)
     ck_assert_uint_eq(queue_len(unacked_sub), unacked_len);
     ck_assert_uint_eq(event_count(EVENT_RESOURCE_THROTTLED), throttled + 1);
     memory_reset();
+}
+END_TEST
+
+/* The tenant that has the memory of the process is slowed, and the others are not. */
+START_TEST(shortage_of_the_process_spares_light_tenants)
+{
+    publisher = clients_new(0);
+    broker_tenant_set(fixture_broker, STR("heavy"), clients_conn[publisher]->settings, NULL);
+    struct broker_tenant *heavy = broker_tenant_find(fixture_broker, STR("heavy"));
+    atomic_store(&fixture_broker->memory.limit, MEMORY_MAX);
+    budget_force_charge(&heavy->memory, MEMORY_MAX);
+    publish('x', 0, 1);
+    FIXTURE_UNTIL(fixture_broker->shortage.full_since != 0);
+    fixture_broker->shortage.full_since -= 3 * USEC_SEC;
+    FIXTURE_UNTIL(fixture_broker->shortage.is_hopeless);
+
+    expect_steps(NULL, 0, 0, 0);
+    publish('x', 0, 1);
+    ck_assert(try_connect());
+    expect_steps("beside a heavy tenant", false, 0, false);
+    budget_return(&heavy->memory, MEMORY_MAX);
 }
 END_TEST
 
@@ -253,6 +279,7 @@ Suite *suite_limit(void)
     TCase *t = tcase_create("limit");
     tcase_add_checked_fixture(t, setup, clients_teardown);
     tcase_add_test(t, memory_limits_apply_step_by_step);
+    tcase_add_test(t, shortage_of_the_process_spares_light_tenants);
     tcase_add_test(t, listener_rate_is_shared_by_its_clients);
     tcase_add_test(t, client_that_does_not_read_its_large_message_is_disconnected);
     suite_add_tcase(s, t);

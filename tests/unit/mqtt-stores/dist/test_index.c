@@ -2,6 +2,8 @@
  * model.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
+#include "base/rng.h"
+#include "codec/topic.h"
 #include "support/checks.h"
 #include "unit/mqtt-stores/dist/dist_unit.h"
 
@@ -54,6 +56,71 @@ START_TEST(matching_rules)
         index_close(&b);
     }
     dist_match_deinit(&m);
+}
+END_TEST
+
+/* A name with about as many levels as the trie, or with as many as are allowed. Only the last ones vary. */
+static struct str deep_name(struct rng *rng, const char *letters, struct buf *out)
+{
+    unsigned common = rng_between(rng, 0, 3) == 0 ? DIST_LEVEL_MAX - 5 : 22;
+    out->n = 0;
+    for (unsigned i = 0; i < common; i++)
+        buf_put_str(out, STR("x/"));
+
+    for (uint64_t left = rng_between(rng, 1, 5); left > 0; left--) {
+        char letter = letters[rng_between(rng, 0, strlen(letters) - 1)];
+        if (letter != ' ')
+            buf_put_u8(out, (uint8_t)letter);
+        if (letter == '#' || left == 1)
+            break;
+        buf_put_u8(out, '/');
+    }
+    return buf_str(out);
+}
+
+START_TEST(deep_filters_match_with_few_nodes)
+{
+    enum { FILTERS = 60 };
+    struct buf text[FILTERS] = {0}, topic = {0};
+    struct dist_route route[FILTERS];
+    bool is_added[FILTERS] = {0};
+    struct dist_match m = {0};
+    struct test_index b;
+    struct rng rng;
+    rng_init(&rng, 1);
+    index_open(&b);
+
+    for (unsigned step = 0; step < 3000; step++) {
+        size_t i = rng_between(&rng, 0, FILTERS - 1);
+        if (is_added[i]) {
+            ck_assert_int_eq(dist_index_del(b.index, 0, &route[i]), 0);
+            is_added[i] = false;
+        } else {
+            route[i] = route_node("t", "", 1, 1);
+            route[i].filter = deep_name(&rng, "ab$ ++#", &text[i]);
+            is_added[i] = dist_index_add(b.index, 0, &route[i], 0) == 0;
+        }
+
+        struct str name = deep_name(&rng, "ab$ ", &topic);
+        uint64_t matching = 0, extra_bytes = 0;
+        for (size_t k = 0; k < FILTERS; k++) {
+            matching += is_added[k] && codec_topic_match(route[k].filter, name);
+            extra_bytes += is_added[k] ? dist_route_extra_bytes(&route[k]) : 0;
+        }
+        ck_assert_uint_eq(match_count(&b, "t", name, &m), matching);
+        ck_assert_uint_eq(dist_index_tenant_extra_bytes(b.index, STR("t")), extra_bytes);
+        ck_assert_uint_eq(dist_index_extra_bytes(b.index), extra_bytes);
+
+        struct dist_index_stat s;
+        dist_index_stat(b.index, &s);
+        ck_assert_uint_le(s.trie_nodes, 22 + 3 * s.filters);
+    }
+
+    index_close(&b);
+    dist_match_deinit(&m);
+    buf_deinit(&topic);
+    for (size_t i = 0; i < FILTERS; i++)
+        buf_deinit(&text[i]);
 }
 END_TEST
 
@@ -408,6 +475,7 @@ Suite *index_suite(void)
     TCase *t = tcase_create("index");
     tcase_set_timeout(t, 60);
     tcase_add_test(t, matching_rules);
+    tcase_add_test(t, deep_filters_match_with_few_nodes);
     tcase_add_test(t, invalid_routes_are_rejected);
     tcase_add_test(t, routes_are_ordered);
     tcase_add_test(t, shared_subscription_groups);

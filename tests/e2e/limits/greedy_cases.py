@@ -1,0 +1,261 @@
+"""One client or stranger that takes as much memory or time as it can. tests/greedy searches for further ones.
+SPDX-License-Identifier: Apache-2.0"""
+import contextlib
+import os
+import socket
+import threading
+
+from api import api_get, metrics_node
+from case_runner import slow
+from clients import assert_delivered, connected_to, small_buffer_client
+from fleets import store_fleet
+from logs import log_of
+from mqtt import PUBACK, Client, text, varint
+from names import topic
+from nodes import rss
+from waiting import CLUSTER_TIMEOUT, assert_equal, retry
+from websocket_client import WebSocket, masked, websocket_upgrade
+
+MIB = 1 << 20
+SUBSCRIPTION_IDENTIFIER, SESSION_EXPIRY = 0x0B, 0x11
+PING, CLOSE = 9, 8
+
+
+def two_tenants(w, memory_max, greedy=""):
+    """n.greedy is the port of the tenant `greedy` with these settings, and n.port that of another one."""
+    config = 'memory_max = "%s";\ntenants : { greedy : { %s }; };\n' % (memory_max, greedy)
+    return metrics_node(w, config, prepare=lambda n: setattr(n, "greedy", n.add_listener("tcp", 'tenant = "greedy";')))
+
+
+@contextlib.contextmanager
+def growth_below(w, n, mebibytes):
+    before = rss(n, "VmHWM")
+    yield
+    grown = (rss(n, "VmHWM") - before) // MIB
+    assert "/san-" in w.args.broker or grown < mebibytes, grown  # a sanitizer keeps freed memory
+
+
+def pour(s, block, mebibytes):
+    """Stops early if the node no longer reads."""
+    s.settimeout(1)
+    with contextlib.suppress(OSError):
+        for _ in range(mebibytes * MIB // len(block)):
+            s.sendall(block)
+
+
+def assert_served(port):
+    c, t = connected_to(port), topic("other")
+    c.subscribe((t, 1))
+    assert_delivered(c, t, c)
+    c.disconnect()
+
+
+def alarm_texts(n, identifier):
+    return [a["what"] for a in api_get(n.api, "/status")["alarms"] if a["id"] == identifier]
+
+
+def overlapping_filters(count):
+    """All of them match the topics below the prefix that is returned with them."""
+    levels = count.bit_length()
+    filters = ["/".join("+" if number >> bit & 1 else "a" for bit in range(levels)) + "/+" for number in range(count)]
+    return filters, "a/" * levels
+
+
+# ---- strangers ----
+
+def test_unread_pongs_take_no_memory(w):
+    n, _ = metrics_node(w, "", prepare=lambda n: setattr(n, "ws", n.add_listener("ws")))
+    s = small_buffer_client(n.ws).s
+    websocket_upgrade(s)
+    with growth_below(w, n, 20):
+        pour(s, masked(PING, bytes(125)) * 8000, 64)
+
+    s.sendall(masked(PING, b"the last one"))
+    s.settimeout(CLUSTER_TIMEOUT)
+    received = b""
+    while not received.endswith(b"the last one"):
+        received = received[-20:] + s.recv(1 << 16)
+
+
+def test_close_frame_does_not_overtake_packets_that_wait(w):
+    """The client sends all at once, so its PUBLISH waits for the login."""
+    n, _ = metrics_node(w, "", prepare=lambda n: setattr(n, "ws", n.add_listener("ws")))
+    t, s = topic("visit"), connected_to(n.port)
+    s.subscribe((t, 0))
+    connect, publish = text("MQTT") + b"\4\2\0\0" + text("visitor"), text(t) + b"reading"
+    packets = b"\x10" + varint(len(connect)) + connect + b"\x30" + varint(len(publish)) + publish + b"\xe0\0"
+
+    ws = WebSocket(n.ws)
+    ws.s.sendall(masked(2, packets) + masked(CLOSE, b""))
+    assert s.message() == (t, "reading")
+
+
+def test_unfinished_connects_give_way(w):
+    n, metric = metrics_node(w, 'memory_max = "32M";\n')
+    early = Client(n.port)
+    strangers = [socket.create_connection(("127.0.0.1", n.port)) for _ in range(100)]
+    with growth_below(w, n, 32):
+        for s in strangers:
+            with contextlib.suppress(OSError):
+                s.sendall(b"\x10" + varint(500000) + text("MQTT") + b"\5" + bytes(490000))
+        retry(lambda: assert_equal(metric("mqtt_connect_refused_count_total") > 80, True))
+
+    assert "too many connections without a login" in log_of(n)
+    early.connect("early")  # it is the oldest, but small
+    assert_served(n.port)
+
+
+# ---- memory of a tenant ----
+
+@slow("waits until memory has been full for 3 s")
+def test_client_that_does_not_read_its_answers_gives_way(w):
+    n, metric = two_tenants(w, "128M", 'maxMemory = "8M";')
+    neighbour, pinger = connected_to(n.greedy), small_buffer_client(n.greedy)
+    pinger.connect("pinger", keepalive=0)
+    with growth_below(w, n, 40):
+        pour(pinger.s, b"\xc0\0" * MIB, 100)
+        assert_served(n.port)
+        retry(lambda: assert_equal(metric("mqtt_memory_ended_count_total"), 1))
+
+    what, = alarm_texts(n, "clients_ended_for_memory")
+    assert "tenant greedy" in what and "pinger" in what, what
+    neighbour.nothing()
+    assert_served(n.greedy)
+
+
+def test_unread_answers_are_bounded_without_any_limit(w):
+    n, _ = metrics_node(w, "memory_max = 0;\n")
+    pinger = small_buffer_client(n.port)
+    pinger.connect("pinger", keepalive=0)
+    with growth_below(w, n, 80):
+        pour(pinger.s, b"\xc0\0" * MIB, 128)
+
+    top = api_get(n.api, "/top")
+    assert top["largest"][0]["clientId"] == top["busiest"][0]["clientId"] == "pinger", top
+    assert top["largest"][0]["memoryBytes"] > 16 * MIB and top["largestTenants"][0]["tenantId"] == "default", top
+
+
+@slow("waits until memory has been full for 3 s")
+def test_largest_client_gives_way_for_the_process(w):
+    """All clients are of one tenant, and nothing has a limit of its own. Only the one that does not acknowledge ends."""
+    n, metric = metrics_node(w, 'memory_max = "8M";\n')
+    t, p, small, large = topic("hoard"), connected_to(n.port), connected_to(n.port, 5), Client(n.port, 5)
+    large.connect("hoarder", p=[(0x21, 1)])
+    large.acks = False
+    large.subscribe((t, 1))
+    for _ in range(93):
+        p.publish(t, os.urandom(80000), 1, wait=False)
+
+    what, = retry(lambda: alarm_texts(n, "clients_ended_for_memory") or assert_equal("no alarm", "an alarm"))
+    assert "hoarder" in what, what
+    assert_served(n.port)
+    small.nothing()
+    assert metric("mqtt_memory_ended_count_total") == 1 and metric("mqtt_memory_refused_count_total") == 0
+
+
+def test_large_packets_take_turns(w):
+    """Together they need five times the memory of their tenant. All arrive, and nobody is disconnected."""
+    n, metric = two_tenants(w, "256M", 'maxMemory = "16M";')
+    cameras, picture = [connected_to(n.greedy, 5) for _ in range(40)], bytes(2 * MIB)
+    uploads = [threading.Thread(target=c.publish, args=("pictures", picture, 1), kwargs={"wait": False}) for c in cameras]
+    with growth_below(w, n, 48):
+        for c, upload in zip(cameras, uploads):
+            c.s.settimeout(CLUSTER_TIMEOUT)
+            upload.start()
+        for c, upload in zip(cameras, uploads):
+            upload.join()
+            assert c.expect(PUBACK, CLUSTER_TIMEOUT).reason < 0x80
+    assert metric("mqtt_memory_ended_count_total") == 0
+
+
+def test_unfinished_packets_stay_within_the_memory_of_their_tenant(w):
+    n, _ = two_tenants(w, "64M", 'maxMemory = "8M";')
+    devices = [connected_to(n.greedy, keepalive=0) for _ in range(20)]
+    with growth_below(w, n, 40):
+        for c in devices:
+            c.s.settimeout(0.1)
+            with contextlib.suppress(OSError):
+                c.raw(b"\x30" + varint(4 * MIB) + text("never") + bytes(4 * MIB - 100))
+        assert_served(n.port)
+
+
+# ---- subscriptions ----
+
+def test_overlapping_filters_take_memory_in_proportion(w):
+    n, _ = metrics_node(w, "")
+    c, (filters, prefix) = connected_to(n.port, 5), overlapping_filters(6000)
+    assert set(c.subscribe(*[(f, 0) for f in filters], p=[(SUBSCRIPTION_IDENTIFIER, 7)])) == {0}
+    with growth_below(w, n, 20):
+        c.publish(prefix + "x", "x")
+        assert c.message() == (prefix + "x", "x")
+
+
+def test_route_cache_stays_within_the_budget(w):
+    n, metric = metrics_node(w, 'memory_max = "16M";\n')
+    s, p = connected_to(n.port), connected_to(n.port)
+    s.subscribe(("events/#", 0))
+    for first in range(0, 4000, 100):
+        names = [("events/%d" % number).ljust(4000, "x") for number in range(first, first + 100)]
+        for name in names:
+            p.publish(name, "x")
+        assert [s.message()[0] for _ in names] == names
+    assert 0 < metric("mqtt_route_cache_size_gauge") < 1000
+
+
+def test_deep_filters_count_by_their_cost(w):
+    n, _ = two_tenants(w, "256M", 'maxMemory = "2M";')
+    c = connected_to(n.greedy, 5, cid="deep", clean=False, p=[(SESSION_EXPIRY, 600)])
+    deep = [("%d" % number + "/" * 250, 1) for number in range(3000)]
+    with growth_below(w, n, 40):
+        codes = c.subscribe(*deep)
+    assert set(codes) == {1, 0x97} and codes[0] == 1 and codes[-1] == 0x97
+
+    # It can still repeat a subscription, and ordinary ones do not count.
+    assert set(c.subscribe(deep[0], *[("devices/%d/commands/#" % number, 1) for number in range(5000)])) == {1}
+    assert_delivered(connected_to(n.greedy), deep[0][0], c)
+
+
+def test_many_filters_of_one_packet_all_take_effect(w):
+    """They are added and removed in windows. Packets behind them wait for the last one."""
+    n, _ = metrics_node(w, "")
+    for session in {}, {"cid": "stored", "clean": False}:
+        c, t = connected_to(n.port, 5, **session), topic("many")
+        filters = ["%s%s/%d" % ("$share/g/" * (number % 4 == 0), t, number) for number in range(2000)]
+        assert c.subscribe(*[(f, 1) for f in filters]) == [1] * len(filters)
+        for number in 0, 1, 1996, 1999:
+            assert_delivered(c, "%s/%d" % (t, number), c)
+        assert c.unsubscribe(*filters, "none") == [0] * len(filters) + [0x11]
+        assert c.publish(t + "/1999", "x", 1) == 0x10
+
+
+# ---- wills ----
+
+def lose_phones(n, t, count):
+    phones = [connected_to(n.port, will=(t, "%d" % number, 1)) for number in range(count)]
+    for c in phones:
+        c.drop()
+
+
+@slow("stores a fleet of 10,000 devices")
+def test_wills_for_a_fleet_wait_at_the_gate(w):
+    n, _ = metrics_node(w, 'memory_max = "32M";\n')
+    t, watcher = topic("presence"), connected_to(n.port)
+    store_fleet(n.port, t, 10000)
+    watcher.subscribe((t, 1))
+    with growth_below(w, n, 200):
+        lose_phones(n, t, 800)
+        for _ in range(40):
+            watcher.message(CLUSTER_TIMEOUT)
+        assert_served(n.port)
+
+
+def test_wills_that_have_waited_arrive_once(w):
+    """So little memory makes each will wait for the one before."""
+    n, _ = metrics_node(w, 'memory_max = "2M";\n')
+    t, count = topic("presence"), 30
+    fleet = store_fleet(n.port, t)
+    lose_phones(n, t, count)
+
+    device = connected_to(n.port, cid=fleet[-1], clean=False)
+    assert sorted(int(device.message(CLUSTER_TIMEOUT)[1]) for _ in range(count)) == list(range(count))
+    device.nothing()
