@@ -86,6 +86,10 @@ static void match_tails(struct walk *w, const struct dist_trie *n,
     if (same != NULL && !same->is_pattern)
         add_match(w->out, atomic_load_explicit(&same->filter, memory_order_acquire));
 
+    const struct dist_trie *plus = atomic_load_explicit(&children->plus, memory_order_acquire);
+    if (plus != NULL && w->level_count == DIST_TRIE_LEVELS + 1) /* the tail is a single + */
+        add_match(w->out, atomic_load_explicit(&plus->filter, memory_order_acquire));
+
     const struct dist_pattern *p = atomic_load_explicit(&children->patterns, memory_order_acquire);
     for (; p != NULL; p = atomic_load_explicit(&p->next, memory_order_acquire))
         if (pattern_matches(w, &p->node))

@@ -352,7 +352,11 @@ static void check_node_empty(struct world *w, unsigned i, bool keeps_tombstones)
     struct dist_index_stat st;
     struct kv_stats kv;
     expect_none(w, i, "connections", l->conn_count + m->broker->connection_count);
-    expect_none(w, i, "bytes of the budget", budget_used(&m->broker->memory));
+
+    uint64_t cached_bytes = 0; /* idle topics leave the route cache only after a minute */
+    for (unsigned k = 0; k < m->broker->loop_count; k++)
+        cached_bytes += m->broker->loop[k].route.targets.bytes;
+    expect_none(w, i, "bytes of the budget", budget_used(&m->broker->memory) - cached_bytes);
     expect_none(w, i, "bytes acknowledged early", l->publish.early_acked_bytes);
     expect_none(w, i, "sessions by conn_id", l->by_conn_id.count);
     expect_none(w, i, "filters in flight", l->route.route_changes.count);

@@ -65,7 +65,8 @@ void broker_admission_drop(struct broker_conn *c);
  * until a call with no receivers. */
 void broker_admission_plan_broadcast(struct broker_waiting *w, size_t receiver_count);
 
-/* For a message without a connection. False: p->flows wait at a gate, and must ask again when their on_turn is called. */
+/* For a message without a connection. False: p->flows wait at a gate, and must ask again when their
+ * on_turn is called. */
 must_use bool broker_admission_ask(const struct broker_publishing *p, size_t receiver_count);
 void broker_admission_leave(struct broker_loop *l, const struct broker_tenant *tenant,
                             struct broker_flows *flows);

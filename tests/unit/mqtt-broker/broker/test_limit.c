@@ -101,14 +101,16 @@ static bool try_connect(void)
     static const uint8_t connect[] = {0x10, 13, 0, 4, 'M', 'Q', 'T', 'T', 4, 2, 0, 0, 0, 1, '!'};
     struct broker_loop *l = fixture_broker->loop;
     uint64_t conns = l[0].conn_count + l[1].conn_count;
+    uint64_t before = metric_sum(METRIC_REFUSED);
     uint8_t connack[4];
     int fd = clients_socket(0);
     ck_assert_int_eq(send(fd, connect, sizeof connect, 0), sizeof connect);
-    FIXTURE_UNTIL(recv(fd, connack, sizeof connack, MSG_DONTWAIT) == sizeof connack);
+    FIXTURE_UNTIL(metric_sum(METRIC_REFUSED) > before ||
+                  recv(fd, connack, sizeof connack, MSG_DONTWAIT) > 0);
 
     close(fd);
     FIXTURE_UNTIL(l[0].conn_count + l[1].conn_count == conns);
-    return connack[3] == 0;
+    return metric_sum(METRIC_REFUSED) == before;
 }
 
 /* Checks how often the broker took each step (slow, shed, refuse) since the last call. If `where`

@@ -1,6 +1,7 @@
 /* The match index: matching rules, order of routes, host slot, reload, random operations against a
  * model.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/buf.h"
 #include "base/mem.h"
 #include "base/rng.h"
 #include "codec/topic.h"
