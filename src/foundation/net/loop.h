@@ -74,6 +74,12 @@ usec_t net_loop_turn_usec(const struct net_loop *l);
  * time, and continues in the next turn. */
 #define NET_LOOP_LONG_TURN_USEC (25 * USEC_MSEC)
 
+/* A stream has a million small items in a second, so the clock is read only before some of them. */
+static inline bool net_loop_is_clock_due(size_t item_count)
+{
+    return item_count < 4 || item_count % 8 == 0;
+}
+
 static inline bool net_loop_is_turn_long(const struct net_loop *l)
 {
     return net_loop_turn_usec(l) >= NET_LOOP_LONG_TURN_USEC;

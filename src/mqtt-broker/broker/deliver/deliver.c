@@ -317,14 +317,16 @@ void broker_deliver_from_loop(struct broker_loop *l, const struct broker_loop_li
 }
 
 void broker_deliver_live(struct broker_loop *l, struct broker_tenant *tenant,
-                         const struct codec_msg *msg)
+                         const struct codec_msg *msg, bool is_put_off)
 {
     const struct broker_targets *t = broker_targets_match(l, tenant, msg->topic);
     struct broker_loop_link_send send = {.tenant = tenant, .msg = msg};
-    for (uint64_t loops = t->loops; loops; loops &= loops - 1)
+    uint64_t own = is_put_off && t->local_count > 0 ? (uint64_t)1 << l->index : 0;
+    for (uint64_t loops = t->loops | own; loops; loops &= loops - 1)
         if (broker_loop_link_put(l, (unsigned)__builtin_ctzll(loops), &send))
             broker_count(l, tenant, METRIC_DROP_OVERFLOW, 1);
-    broker_deliver_local(l, t, msg);
+    if (!is_put_off)
+        broker_deliver_local(l, t, msg);
 }
 
 void broker_deliver_init(struct broker_loop *l)

@@ -33,9 +33,9 @@ void broker_deliver_update_backpressure(struct broker_conn *to);
 bool broker_deliver_is_stalled(const struct broker *b, uint64_t conn_id);
 
 /* Delivers a message from another node to the live subscribers on all loops of this node. It does
- * not store the message. */
+ * not store the message. is_put_off: those of this loop get it in a later turn too. */
 void broker_deliver_live(struct broker_loop *l, struct broker_tenant *tenant,
-                         const struct codec_msg *msg);
+                         const struct codec_msg *msg, bool is_put_off);
 
 void broker_deliver_init(struct broker_loop *l);
 void broker_deliver_deinit(struct broker_loop *l);

@@ -1,8 +1,10 @@
 /* Sends messages from one loop to another.
  *
  * 1. Messages from one loop to another arrive in order.
- * 2. `pending_bytes` has the bytes of all batches between two loops that have not been received,
+ * 2. `pending_bytes` has the bytes of all batches between two loops that have not been delivered,
  *    including the open batch.
+ * 3. A batch is delivered over several turns if one would get long. Later batches and markers wait
+ *    behind it.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/loop_link_priv.h"
@@ -17,14 +19,20 @@
 #define INBOX_DIVISOR 4 /* fewer messages may be on their way than a receiver can queue */
 #define PENDING_BYTES_MIN ((size_t)64 << 10)
 #define PENDING_BYTES_MAX                                                                          \
-    ((size_t)1 << 20)     /* as much as the publishers of a loop send in one turn */
-#define MAILBOX_MAX 65536 /* effectively no limit, as the bytes are limited */
+    ((size_t)1 << 20) /* as much as the publishers of a loop send in one turn */
+#define QOS0_BYTES_MAX                                                                             \
+    ((size_t)2 << 20)             /* the batch of one turn is delivered while the next fills */
+#define BUSY_USEC (10 * USEC_SEC) /* a loop counts as busy so long after it has put messages off */
+#define MAILBOX_MAX 65536         /* effectively no limit, as the bytes are limited */
 
 struct broker_batch {
     struct net_mailbox_item item;
     struct broker_batch *next;
     struct broker_loop *from, *to;
     struct buf bytes; /* records, aligned to 8 bytes */
+    size_t delivered_bytes;
+    struct list arrived; /* link in that list of `to` */
+    struct list markers; /* that have arrived behind it */
 };
 
 /* The texts of the message follow the record, unless `msg_ref` refers to the message. */
@@ -37,6 +45,8 @@ struct record {
 };
 
 static void on_batch(void *arg, struct net_mailbox_item *item);
+static void on_timer(void *arg, usec_t now);
+static void batch_drop(struct broker_batch *b);
 
 void broker_loop_link_init(struct broker_loop *l, broker_loop_link_receive *receive)
 {
@@ -45,6 +55,8 @@ void broker_loop_link_init(struct broker_loop *l, broker_loop_link_receive *rece
     l->deliver.loop_link.open = mem_new(n * sizeof(struct broker_batch *));
     l->deliver.loop_link.pending_bytes = mem_new(n * sizeof(*l->deliver.loop_link.pending_bytes));
     l->deliver.loop_link.mailbox = net_mailbox_new(l->net, MAILBOX_MAX, on_batch, l);
+    list_init(&l->deliver.loop_link.arrived);
+    net_timer_init(&l->deliver.loop_link.timer, on_timer, l);
 }
 
 static struct broker_batch *batch_free(struct broker_batch *b)
@@ -58,6 +70,11 @@ void broker_loop_link_deinit(struct broker_loop *l)
 {
     if (!l->deliver.loop_link.open)
         return;
+
+    net_timer_del(l->net, &l->deliver.loop_link.timer);
+    list_pop_each (b, &l->deliver.loop_link.arrived, struct broker_batch, arrived)
+        batch_drop(b);
+
     for (unsigned i = 0; i < l->broker->loop_count; i++)
         batch_free(l->deliver.loop_link.open[i]);
     while (l->deliver.loop_link.spare) {
@@ -165,8 +182,26 @@ static size_t pending_bytes_max(const struct broker_conn *c, const struct codec_
 bool broker_loop_link_is_behind(const struct broker_conn *c, unsigned to, const struct codec_msg *m)
 {
     const struct broker_loop_link *link = &c->loop->broker->loop[to].deliver.loop_link;
-    return atomic_load_explicit(&link->pending_bytes[c->loop->index], memory_order_relaxed) >
-           pending_bytes_max(c, m);
+    uint64_t bytes =
+        atomic_load_explicit(&link->pending_bytes[c->loop->index], memory_order_relaxed);
+    if (likely(bytes <= PENDING_BYTES_MIN))
+        return false;
+
+    /* Each of these messages may have thousands of receivers there, and those of others wait behind. */
+    if (broker_loop_now(c->loop) < atomic_load_explicit(&link->busy_until, memory_order_relaxed))
+        return true;
+    return bytes > (m->qos > 0 ? pending_bytes_max(c, m) : QOS0_BYTES_MAX);
+}
+
+bool broker_loop_link_is_busy(const struct broker_loop *l)
+{
+    return broker_loop_link_has_own(l) || has_pending_above(l, QOS0_BYTES_MAX);
+}
+
+bool broker_loop_link_has_own(const struct broker_loop *l)
+{
+    return atomic_load_explicit(&l->deliver.loop_link.pending_bytes[l->index],
+                                memory_order_relaxed) > 0;
 }
 
 void broker_loop_link_flush(struct broker_loop *l)
@@ -192,6 +227,7 @@ struct await {
     struct marker {
         struct net_message message;
         struct await *await;
+        struct list link; /* in broker_batch.markers */
     } marker[];
 };
 
@@ -203,15 +239,24 @@ static void await_end_if_complete(struct await *a)
     mem_free(a);
 }
 
-static void on_marker(struct net_loop *here, struct net_message *message)
+static void on_marker_back(struct net_loop *here, struct net_message *message)
 {
     struct await *a = container_of(message, struct marker, message)->await;
-    if (here != a->loop->net) {
-        net_loop_post(here, a->loop->net, message, on_marker);
-        return;
-    }
+    (void)here;
     a->markers_left--;
     await_end_if_complete(a);
+}
+
+static void on_marker(struct net_loop *here, struct net_message *message)
+{
+    struct marker *marker = container_of(message, struct marker, message);
+    const struct broker_loop *from = marker->await->loop;
+    struct list *arrived = &from->broker->loop[net_loop_index(here)].deliver.loop_link.arrived;
+    if (list_empty(arrived))
+        net_loop_post(here, from->net, message, on_marker_back);
+    else
+        list_push_back(&container_of(arrived->prev, struct broker_batch, arrived)->markers,
+                       &marker->link);
 }
 
 void broker_loop_link_await(struct broker_loop *l, void (*done)(struct broker_loop *l, void *arg),
@@ -257,20 +302,29 @@ static void receive_record(struct broker_loop *l, struct record *r)
     l->deliver.loop_link.receive(l, &r->send);
 }
 
-/* Callback of the mailbox: delivers a batch of another loop and keeps its memory for reuse. */
-static void on_batch(void *arg, struct net_mailbox_item *item)
+/* The broker is being freed: nobody gets the rest of the batch. */
+static void batch_drop(struct broker_batch *b)
 {
-    struct broker_loop *l = arg;
-    struct broker_batch *b = container_of(item, struct broker_batch, item);
-    uint64_t bytes = 0;
-    for (size_t at = 0; at < b->bytes.n;) {
+    for (size_t at = b->delivered_bytes; at < b->bytes.n;) {
         struct record *r = (struct record *)(void *)(b->bytes.p + at);
         at += r->len;
-        bytes += r->len + (r->msg_ref ? views_len(r->msg_ref) : 0);
-        receive_record(l, r);
+        codec_msg_unref(r->msg_ref);
     }
-    atomic_fetch_sub(&l->deliver.loop_link.pending_bytes[b->from->index], bytes);
-    b->bytes.n = 0;
+
+    list_pop_each (marker, &b->markers, struct marker, link)
+        if (--marker->await->markers_left == 0)
+            mem_free(marker->await);
+    batch_free(b);
+}
+
+/* Returns the markers behind a delivered batch, and keeps its memory for reuse. */
+static void batch_end(struct broker_loop *l, struct broker_batch *b)
+{
+    list_del(&b->arrived);
+    list_pop_each (marker, &b->markers, struct marker, link)
+        net_loop_post(l->net, marker->await->loop->net, &marker->message, on_marker_back);
+
+    b->bytes.n = b->delivered_bytes = 0;
     if (l->deliver.loop_link.spare_count >= SPARE_MAX || b->bytes.cap > BATCH_KEEP_MAX) {
         batch_free(b);
         return;
@@ -278,4 +332,55 @@ static void on_batch(void *arg, struct net_mailbox_item *item)
     b->next = l->deliver.loop_link.spare;
     l->deliver.loop_link.spare = b;
     l->deliver.loop_link.spare_count++;
+}
+
+/* Delivers messages until the turn has lasted `until`. Returns true after the last one of the batch. */
+static bool batch_deliver(struct broker_loop *l, struct broker_batch *b, usec_t until)
+{
+    uint64_t bytes = 0;
+    for (size_t count = 0; b->delivered_bytes < b->bytes.n; count++) {
+        if (net_loop_is_clock_due(count) && net_loop_turn_usec(l->net) >= until)
+            break;
+        struct record *r = (struct record *)(void *)(b->bytes.p + b->delivered_bytes);
+        b->delivered_bytes += r->len;
+        bytes += r->len + (r->msg_ref ? views_len(r->msg_ref) : 0);
+        receive_record(l, r);
+    }
+
+    atomic_fetch_sub(&l->deliver.loop_link.pending_bytes[b->from->index], bytes);
+    return b->delivered_bytes == b->bytes.n;
+}
+
+static void deliver_arrived(struct broker_loop *l, usec_t until)
+{
+    struct broker_loop_link *link = &l->deliver.loop_link;
+    for (struct broker_batch *b; (b = list_first(&link->arrived, struct broker_batch, arrived));) {
+        if (!batch_deliver(l, b, until)) {
+            net_timer_set(l->net, &link->timer, broker_loop_now(l) + 1);
+            return;
+        }
+        batch_end(l, b);
+    }
+}
+
+static void on_timer(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    deliver_arrived(l, net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC);
+
+    /* One long turn can be a pause of the host. A second one is the work of these messages. */
+    if (!list_empty(&l->deliver.loop_link.arrived))
+        atomic_store_explicit(&l->deliver.loop_link.busy_until, now + BUSY_USEC,
+                              memory_order_relaxed);
+}
+
+static void on_batch(void *arg, struct net_mailbox_item *item)
+{
+    struct broker_loop *l = arg;
+    struct broker_batch *b = container_of(item, struct broker_batch, item);
+    bool is_put_off = !list_empty(&l->deliver.loop_link.arrived);
+    list_init(&b->markers);
+    list_push_back(&l->deliver.loop_link.arrived, &b->arrived);
+    if (!is_put_off)
+        deliver_arrived(l, NET_LOOP_LONG_TURN_USEC);
 }

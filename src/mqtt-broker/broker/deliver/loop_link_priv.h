@@ -50,6 +50,11 @@ bool broker_loop_link_is_congested(const struct broker_loop *l);
 bool broker_loop_link_is_behind(const struct broker_conn *c, unsigned to,
                                 const struct codec_msg *m);
 
+/* Tells whether l has sent itself messages for a later turn that are not delivered yet. */
+bool broker_loop_link_has_own(const struct broker_loop *l);
+/* Tells whether it has such messages, or another loop is far behind with those of l. */
+bool broker_loop_link_is_busy(const struct broker_loop *l);
+
 /* Hands the batches over at the end of the turn. */
 void broker_loop_link_flush(struct broker_loop *l);
 

@@ -22,6 +22,9 @@ struct broker_loop_link {
     unsigned spare_count;
     struct net_mailbox *mailbox;     /* other loops put their batches here */
     _Atomic uint64_t *pending_bytes; /* [loop_count]: bytes on their way from loop i to this one */
+    struct list arrived;             /* batches that are not completely delivered, in their order */
+    struct net_timer timer;          /* continues them in the next turn */
+    _Atomic usec_t busy_until;       /* its batches have lately taken several turns */
     bool is_unlimited;
 };
 

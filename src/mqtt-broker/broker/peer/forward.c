@@ -54,11 +54,12 @@
 /* A reply is requested after so many bytes, or so long after the first batch without one. */
 #define CONFIRM_BYTES ((size_t)256 << 10)
 #define CONFIRM_USEC (500 * USEC_MSEC)
-/* A link is congested if a reply has taken so long, or a burst has left so many bytes, */
-#define CONGESTED_USEC (150 * USEC_MSEC)
-#define CONGESTED_BYTES ((size_t)2 << 20)
-#define STALLED_USEC                                                                               \
-    USEC_SEC /* unless it has stalled: a node that hangs must not slow publishers */
+/* A link is congested if a reply has lately taken so long, or a burst has left so many bytes. */
+#define LATE_REPLY_USEC (150 * USEC_MSEC)
+#define LATELY_USEC CALL_USEC_MAX
+#define BURST_BYTES ((size_t)2 << 20)
+#define BURST_USEC                                                                                 \
+    USEC_SEC /* without a reply by then, the node hangs, and must not slow publishers */
 
 enum forward_state {
     FORWARD_FLOWING,
@@ -81,7 +82,8 @@ struct broker_forward {
     usec_t progress_at;                    /* the last reply, or when the wait for one began */
     usec_t absent_at;                      /* when a retry last found this loop absent */
     usec_t watched_until;                  /* even if no publish waits */
-    bool has_backlog, was_reply_late;      /* as of the last reply */
+    bool has_backlog;                      /* as of the last reply */
+    usec_t narrow_until;                   /* a reply was late: the link works, but is too slow */
     struct list waiters; /* broker_forward_waiter, in the order of their batches */
     /* when the process last missed a message; 0: it knows of all such messages */
     usec_t missed_at[BROKER_MISSED_COUNT];
@@ -179,10 +181,12 @@ static void waiters_end(struct broker_forward *f, uint64_t last_number)
     }
 }
 
-static bool is_making_progress(const struct broker_forward *f)
+/* A narrow link can pause for a second when it loses packets. Publishers that were let go then would fill
+ * it for much longer. */
+static bool may_slow_publishers(const struct broker_forward *f)
 {
-    return f->state == FORWARD_FLOWING &&
-           usec_until(f->progress_at, broker_loop_now(f->loop)) < STALLED_USEC;
+    usec_t until = usec_max(f->narrow_until, f->progress_at + BURST_USEC);
+    return f->state == FORWARD_FLOWING && broker_loop_now(f->loop) < until && must_wait(f);
 }
 
 static void mark_broken(struct broker_forward *f)
@@ -298,7 +302,8 @@ static void on_reply(void *arg, int outcome, struct str reply)
 
     f->has_backlog = str_has_prefix(reply, BROKER_PEER_REPLY_BACKLOG);
     f->progress_at = broker_loop_now(f->loop);
-    f->was_reply_late = usec_until(b->first_sent_at, f->progress_at) > CONGESTED_USEC;
+    if (f->progress_at > b->first_sent_at + LATE_REPLY_USEC && f->unawaited_bytes > BACKLOG_BYTES)
+        f->narrow_until = f->progress_at + LATELY_USEC;
     waiters_end(f, b->number);
 
     list_each_item (earlier, &f->sent, struct broker_peer_batch, link) {
@@ -424,7 +429,7 @@ static void release_publishes(struct broker_forward *f)
 static void on_watch_timer(void *arg, usec_t now)
 {
     struct broker_forward *f = arg;
-    if (!is_making_progress(f))
+    if (!list_empty(&f->waiters) && !may_slow_publishers(f))
         waiters_end(f, UINT64_MAX);
     if (!list_empty(&f->waiters))
         net_timer_set(f->loop->net, &f->watch_timer, now + WATCH_USEC);
@@ -691,8 +696,9 @@ bool broker_forward_is_congested(struct broker_loop *l, const struct dist_node *
     const struct broker_forward *f = forward_find(l, to);
     if (likely(!f || f->unawaited_bytes <= BACKLOG_BYTES))
         return false;
-    return (f->was_reply_late || f->unawaited_bytes > CONGESTED_BYTES) && is_making_progress(f) &&
-           must_wait(f);
+
+    bool is_narrow = broker_loop_now(l) < f->narrow_until;
+    return (is_narrow || f->unawaited_bytes > BURST_BYTES) && may_slow_publishers(f);
 }
 
 void broker_forward_await(struct broker_loop *l, const struct dist_node *to,

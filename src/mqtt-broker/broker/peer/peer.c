@@ -96,7 +96,8 @@ bool broker_peer_record_next(struct codec_cursor *c, struct broker_peer_record *
 
 /* Reads the next record and passes its message to the loops of its receivers. Returns false if the
  * batch is damaged. */
-static bool deliver_record(struct broker_loop *l, struct codec_cursor *c, bool *has_will)
+static bool deliver_record(struct broker_loop *l, struct codec_cursor *c, bool is_put_off,
+                           bool *has_will)
 {
     struct broker_peer_record r;
     struct codec_msg msg;
@@ -116,8 +117,8 @@ static bool deliver_record(struct broker_loop *l, struct codec_cursor *c, bool *
     unsigned to = broker_conn_id_loop(s.conn_id);
     *has_will |= (r.flags & BROKER_PEER_IS_WILL) != 0;
     if (s.conn_id == 0)
-        broker_deliver_live(l, s.tenant, &msg);
-    else if (to == l->index)
+        broker_deliver_live(l, s.tenant, &msg, is_put_off);
+    else if (to == l->index && !is_put_off)
         broker_deliver_from_loop(l, &s);
     else if (to >= l->broker->loop_count || broker_loop_link_put(l, to, &s))
         broker_count(l, s.tenant, METRIC_DROP_OVERFLOW, 1);
@@ -165,11 +166,16 @@ static enum verdict batch_accept(struct broker_loop *l, const struct uuid *node,
     return DELIVER;
 }
 
+/* The sender cannot know that each message has thousands of receivers here. When the turn gets long, this
+ * loop sends the further messages to itself, as it would to another loop. */
 static bool deliver_records(struct broker_loop *l, struct codec_cursor *c, bool *has_will)
 {
-    while (codec_cursor_left(c) > 0)
-        if (!deliver_record(l, c, has_will))
+    bool is_put_off = broker_loop_link_has_own(l);
+    for (size_t count = 0; codec_cursor_left(c) > 0; count++) {
+        is_put_off = is_put_off || (net_loop_is_clock_due(count) && net_loop_is_turn_long(l->net));
+        if (!deliver_record(l, c, is_put_off, has_will))
             return false;
+    }
     return true;
 }
 
@@ -221,7 +227,9 @@ static void on_batch(void *arg, struct cluster_request *rq, const struct cluster
 
     if (!rq)
         return;
-    if (is_accepted && has_will)
+
+    /* A late confirmation slows the publishers at the other node. */
+    if (is_accepted && (has_will || broker_loop_link_is_busy(l)))
         broker_loop_link_await(l, batch_confirm, rq);
     else if (is_accepted)
         batch_confirm(l, rq);

@@ -316,37 +316,49 @@ void broker_admission_end_broadcast(const struct broker_waiting *w)
     broker_conn_packet_end(c);
 }
 
+static void links_update_blocked(struct broker_admission *a)
+{
+    a->gate[BROKER_GATE_LINKS].is_blocked = a->is_link_stuck || !list_empty(&a->loop_tickets);
+}
+
 static void loops_caught_up(struct broker_loop *l, void *arg)
 {
     struct broker_admission *a = &l->publish.admission;
     (void)arg;
-    a->gate[BROKER_GATE_LINKS].is_blocked = false;
     list_pop_each (t, &a->loop_tickets, struct loop_ticket, link) {
         broker_admission_finish(l, t->tenant, BROKER_GATE_LINKS, &t->ticket);
         mem_free(t);
     }
+    links_update_blocked(a);
 }
 
 void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned to)
 {
-    if (p->msg->qos == 0 || !p->conn || likely(!broker_loop_link_is_behind(p->conn, to, p->msg)))
+    if (!p->conn || likely(!broker_loop_link_is_behind(p->conn, to, p->msg)))
         return;
     struct broker_admission *a = &p->loop->publish.admission;
     struct loop_ticket *t = mem_new(sizeof *t);
     t->tenant = p->tenant;
     broker_admission_charge(p, BROKER_GATE_LINKS, &t->ticket, 0);
+
+    bool is_first = list_empty(&a->loop_tickets);
     list_push_back(&a->loop_tickets, &t->link);
-    if (a->gate[BROKER_GATE_LINKS].is_blocked)
-        return;
-    a->gate[BROKER_GATE_LINKS].is_blocked = true;
-    broker_loop_link_await(p->loop, loops_caught_up, NULL);
+    links_update_blocked(a);
+    if (is_first)
+        broker_loop_link_await(p->loop, loops_caught_up, NULL);
 }
 
 static void node_ticket_end(struct broker_loop *l, struct broker_forward_waiter *waiter)
 {
     struct node_ticket *t = container_of(waiter, struct node_ticket, waiter);
+    struct broker_admission *a = &l->publish.admission;
     broker_admission_finish(l, t->tenant, BROKER_GATE_LINKS, &t->ticket);
     mem_free(t);
+
+    if (--a->node_ticket_count == 0) {
+        a->is_link_stuck = false;
+        links_update_blocked(a);
+    }
 }
 
 void broker_admission_sent_to_node(const struct broker_publishing *p, const struct dist_node *to)
@@ -359,6 +371,12 @@ void broker_admission_sent_to_node(const struct broker_publishing *p, const stru
     t->tenant = p->tenant;
     broker_admission_charge(p, BROKER_GATE_LINKS, &t->ticket, 0);
     broker_forward_await(p->loop, to, &t->waiter);
+
+    /* The gate takes work that lasts a second for failed, and would admit more. This link is only slow. */
+    struct broker_admission *a = &p->loop->publish.admission;
+    a->node_ticket_count++;
+    a->is_link_stuck |= gate_is_stuck(&a->gate[BROKER_GATE_LINKS]);
+    links_update_blocked(a);
 }
 
 void broker_admission_init(struct broker_loop *l)
