@@ -20,7 +20,7 @@
 /* A new directory has the first format, so that its node can join a cluster of older versions and
  * be replaced by one. */
 #define ENGINE_DIR_FORMAT_FIRST 1u
-#define ENGINE_DIR_FORMAT 6u
+#define ENGINE_DIR_FORMAT 7u
 
 struct engine_dir;
 

@@ -46,7 +46,7 @@ enum cluster_flag {
 #define CLUSTER_ACCUSERS_MAX 4
 #define CLUSTER_HOST_NAME_MAX 64
 
-#define CLUSTER_PROTOCOL 7 /* of this program; base/format.def has what each version knows */
+#define CLUSTER_PROTOCOL 8 /* of this program; base/format.def has what each version knows */
 
 struct cluster_member {
     struct uuid uuid;

@@ -6,7 +6,7 @@ enum format {
     FORMAT_FIRST = 1,
     /* The first that nodes record, so that no older node may return. Earlier features need only the live nodes. */
     FORMAT_RECORDED = 3,
-    FORMAT_NEWEST = 6,
+    FORMAT_NEWEST = 7,
 };
 
 enum format_feature {

@@ -15,7 +15,7 @@ WITHOUT_HEALTH = "d685ea38"  # the last one that knows no sick nodes
 FIFTH = "84138b1c"  # 0.2.0
 PREVIOUS = "95729b4c"  # 0.3.0
 FORMAT_OF = {FIRST: 1, SECOND: 1, THIRD: 3, WITHOUT_HEALTH: 4, FIFTH: 5, PREVIOUS: 6}  # in the file FORMAT
-FORMAT = 6
+FORMAT = 7
 RELEASES = os.path.join(TOP, "build/releases")
 
 
