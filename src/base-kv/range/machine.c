@@ -5,11 +5,10 @@
 #include "base/mem.h"
 
 /* Copies s into the shared buffer and returns its offset, which stays valid when the buffer
- * grows. */
-static uint32_t append_bytes(struct range_out *out, struct str s)
+ * grows. A short command can delete 65,535 rows with keys of 64 KiB, so the offset may exceed 4 GiB. */
+static size_t append_bytes(struct range_out *out, struct str s)
 {
-    must(out->bytes.n + s.n <= UINT32_MAX);
-    uint32_t at = (uint32_t)out->bytes.n;
+    size_t at = out->bytes.n;
     buf_put_str(&out->bytes, s);
     return at;
 }
@@ -51,7 +50,7 @@ void range_out_effect(struct range_out *out, struct str effect)
 }
 
 /* A view of bytes in the shared buffer, which may be NULL while it is empty. */
-static struct str bytes_at(const struct range_out *out, uint32_t at, uint32_t n)
+static struct str bytes_at(const struct range_out *out, size_t at, uint32_t n)
 {
     return n ? str_view(out->bytes.p + at, n) : STR("");
 }

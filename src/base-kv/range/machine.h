@@ -38,7 +38,8 @@ struct range_write {
 struct range_out {
     struct buf bytes; /* memory of keys, values and effects */
     struct range_row {
-        uint32_t key_at, key_n, value_at, value_n;
+        size_t key_at, value_at;
+        uint32_t key_n, value_n;
         bool is_del, is_new, is_copy;
     } * row;
     size_t row_count, row_cap;
@@ -46,7 +47,8 @@ struct range_out {
     /* Requests to the leader's host (deliver or announce something); they never change the
      * state. */
     struct range_effect {
-        uint32_t at, n;
+        size_t at;
+        uint32_t n;
     } * effect;
     size_t effect_count, effect_cap;
 };

@@ -1,4 +1,6 @@
 /* Bounds, versions, commands, descriptors.  SPDX-License-Identifier: Apache-2.0 */
+#include <sys/mman.h>
+
 #include "base/mem.h"
 #include "lib/range.h"
 #include "range/descriptor.h"
@@ -423,6 +425,26 @@ START_TEST(range_descriptors)
 }
 END_TEST
 
+/* The earlier rows are only address space here. */
+START_TEST(rows_of_one_command_may_exceed_four_gib)
+{
+    size_t used = UINT32_MAX, cap = used + 4096;
+    void *space =
+        mmap(NULL, cap, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    ck_assert(space != MAP_FAILED);
+    struct range_out out = {.bytes = {.p = space, .n = used, .cap = cap}};
+
+    range_out_put(&out, STR("key"), STR("value"));
+    range_out_effect(&out, STR("effect"));
+    ck_assert(str_eq(range_out_row(&out, 0).value, STR("value")));
+    ck_assert(str_eq(range_out_effect_get(&out, 0), STR("effect")));
+
+    out.bytes = (struct buf){0};
+    range_out_deinit(&out);
+    munmap(space, cap);
+}
+END_TEST
+
 Suite *suite_range(void)
 {
     Suite *s = suite_create("range");
@@ -438,6 +460,7 @@ Suite *suite_range(void)
     tcase_add_test(t, membership_change_cancels_a_merge);
     tcase_add_test(t, invalid_entries_are_rejected);
     tcase_add_test(t, range_descriptors);
+    tcase_add_test(t, rows_of_one_command_may_exceed_four_gib);
     suite_add_tcase(s, t);
     return s;
 }
