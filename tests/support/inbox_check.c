@@ -125,6 +125,28 @@ static void check_session(const struct inbox_session *s, struct totals *sum)
     sum->stat.subs += s->sub_count;
 }
 
+static void check_footprints(const struct inbox_machine *m)
+{
+    struct inbox_footprint sum = {0}, recorded = {0}, f;
+    size_t at = 0;
+    for (const struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;) {
+        f = inbox_queue_footprint(s);
+        sum.group_bytes += f.group_bytes;
+        sum.key_bytes += f.key_bytes;
+        sum.memory_bytes += inbox_session_memory_bytes(s);
+    }
+    sum.disk_bytes = inbox_machine_disk_bytes(m) - inbox_machine_kept_bytes(m) + sum.key_bytes;
+
+    struct str tenant;
+    for (at = 0; inbox_machine_footprint_next(m, &at, &tenant, &f);) {
+        recorded.disk_bytes += f.disk_bytes;
+        recorded.group_bytes += f.group_bytes;
+        recorded.key_bytes += f.key_bytes;
+        recorded.memory_bytes += f.memory_bytes;
+    }
+    must(memcmp(&sum, &recorded, sizeof sum) == 0 && sum.key_bytes == m->queues.key_bytes);
+}
+
 void inbox_machine_check(const void *arg)
 {
     const struct inbox_machine *m = arg;
@@ -158,6 +180,7 @@ void inbox_machine_check(const void *arg)
     must(memcmp(&sum.stat, &recorded, sizeof recorded) == 0); /* 5 */
     must(sum.disk_bytes == inbox_machine_disk_bytes(m) &&
          sum.kept_bytes == inbox_machine_kept_bytes(m));
+    check_footprints(m); /* 5 */
     must(list_empty(&m->pushing));
     for (const struct list *l = m->waiting.next; l != &m->waiting; l = l->next)
         waiting++;

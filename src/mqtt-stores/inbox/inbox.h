@@ -109,8 +109,29 @@ uint64_t inbox_machine_garbage_count(const void *m);
 uint64_t inbox_machine_disk_bytes(const void *m);
 /* The part of them that finished messages have. */
 uint64_t inbox_machine_kept_bytes(const void *m);
+/* What long client identifiers add to them. Before format 7, the machine ignores this. */
+uint64_t inbox_machine_key_bytes(const void *m);
+
+/* What a tenant has in one machine. */
+struct inbox_footprint {
+    uint64_t disk_bytes;   /* of its queues, with long keys and without kept messages */
+    uint64_t group_bytes;  /* of its shared subscriptions; a shared message counts for each */
+    uint64_t key_bytes;    /* the part of disk_bytes that inbox_machine_disk_bytes lacks */
+    uint64_t memory_bytes; /* an estimate for its sessions and groups, with names and wills */
+};
+/* Iterates over the tenants. Begin with *at = 0. */
+must_use bool inbox_machine_footprint_next(const void *m, size_t *at, struct str *out_tenant,
+                                           struct inbox_footprint *out);
 
 /* --- keys */
+
+/* The key of each queued message repeats the client identifier. The usual overhead of a row covers
+ * a short one. This returns what a longer one adds to so many rows. */
+static inline uint64_t inbox_long_key_bytes(size_t client_len, uint64_t row_count)
+{
+    const size_t short_len = 64;
+    return client_len > short_len ? (client_len - short_len) * row_count : 0;
+}
 
 /* The queue of a shared subscription is named by this byte and its filter, as in SUBSCRIBE. No client
  * identifier begins with it, as it is not valid UTF-8. */
@@ -208,12 +229,20 @@ void inbox_command_replay(struct buf *out, const struct inbox_ref *ref, struct s
                           struct str position);
 void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct str filter);
 
+/* The tenant of a message, as the nodes have recently measured it. Needs format 7. */
+struct inbox_tenant_share {
+    bool is_enforced;
+    uint64_t disk_bytes, group_bytes; /* as in struct inbox_footprint, over all ranges of a node */
+    uint64_t disk_bytes_max;          /* 0: no limit */
+};
+
 /* What the queues may hold. 0: no limit. */
 struct inbox_limits {
     uint64_t count_max; /* messages of QoS 1 and 2 in one queue; the same for QoS 0 */
     uint64_t byte_max;  /* bytes of all messages of one session */
     /* With disk_max: the budget of a node for all queues, and what was recently left of it. */
     uint64_t disk_max, disk_free;
+    struct inbox_tenant_share share;
     bool is_rejecting;   /* a full queue refuses messages of QoS 1 and 2 instead of dropping them */
     bool ignores_kept;   /* the budget does not count kept messages; needs format 5 */
     bool takes_warnings; /* a refusing queue may answer INBOX_E_CROWDED too; needs format 6 */
@@ -558,6 +587,7 @@ struct inbox_list_query {
     uint32_t count_max;
     /* the longest queues first; with those of shared subscriptions, without empty ones of sessions */
     bool is_ranked;
+    bool is_by_size; /* ranks by bytes with long keys; older versions rank by length anyway */
     bool omits_filters;
     uint32_t byte_max; /* a reply of this size gets no further session; 0: no limit */
 };

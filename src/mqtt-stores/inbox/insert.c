@@ -378,7 +378,8 @@ static bool is_within_limits(const struct insert *insert, const struct inbox_ses
 static struct inbox_need need_of(const struct insert *insert)
 {
     const struct inbox_insert_message *f = &insert->fields;
-    return (struct inbox_need){insert->size, f->flags, f->disk_max, f->disk_free};
+    return (struct inbox_need){insert->size,    f->flags,       f->disk_max,        f->disk_free,
+                               f->tenant_bytes, f->group_bytes, f->tenant_bytes_max};
 }
 
 static bool is_within_budget(const struct insert *insert, const struct inbox_session *s)
@@ -386,9 +387,10 @@ static bool is_within_budget(const struct insert *insert, const struct inbox_ses
     struct inbox_need need = need_of(insert);
 
     /* The first receiver has paid for the payload. The others must not lose it for that reason. */
-    if (insert->has_payload && need.disk_max != 0) {
+    if (insert->has_payload && need.disk_max != 0)
         need.disk_max = usec_add(need.disk_max, insert->size);
-    }
+    if (insert->has_payload && need.tenant_bytes_max != 0)
+        need.tenant_bytes_max = usec_add(need.tenant_bytes_max, insert->size);
     return inbox_room_in_budget(insert->st->m, s, &need);
 }
 

@@ -179,8 +179,7 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
         break;
     case INBOX_ROW_WILL: {
         const struct inbox_will_row f = inbox_will_row_of(fields);
-        mem_free(s->will);
-        s->will = inbox_will_new((uint32_t)f.delay_sec, f.message);
+        inbox_session_replace_will(s, inbox_will_new((uint32_t)f.delay_sec, f.message));
         s->will->alive_hlc = f.alive_hlc;
         break;
     }

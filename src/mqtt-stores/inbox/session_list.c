@@ -99,6 +99,7 @@ void inbox_query_list(struct buf *out, const struct inbox_list_query *q)
     inbox_put_str(out, INBOX_TAG(page_query, filter), q->filter);
     inbox_put_u64(out, INBOX_TAG(page_query, count_max), q->count_max);
     inbox_put_u64(out, INBOX_TAG(page_query, is_ranked), q->is_ranked);
+    inbox_put_u64(out, INBOX_TAG(page_query, is_by_size), q->is_by_size);
     inbox_put_u64(out, INBOX_TAG(page_query, omits_filters), q->omits_filters);
     inbox_put_u64(out, INBOX_TAG(page_query, byte_max), q->byte_max);
     inbox_put_str(out, INBOX_TAG(page_query, topic), q->topic);
@@ -108,7 +109,7 @@ void inbox_query_list(struct buf *out, const struct inbox_list_query *q)
 struct page {
     const struct inbox_session **session;
     size_t count, max;
-    bool is_more, is_ranked;
+    bool is_more, is_ranked, is_by_size;
 };
 
 static bool has_subscription(const struct inbox_session *s, struct str filter, struct str topic)
@@ -128,11 +129,18 @@ static uint64_t message_count(const struct inbox_session *s)
     return inbox_queue_count(s) + inbox_qos0_count(s);
 }
 
+static uint64_t rank_of(const struct page *p, const struct inbox_session *s)
+{
+    if (!p->is_by_size)
+        return message_count(s);
+    return inbox_queue_bytes(s) + inbox_long_key_bytes(s->client_len, message_count(s));
+}
+
 static bool is_before(const struct page *p, const struct inbox_session *a,
                       const struct inbox_session *b)
 {
-    if (p->is_ranked && message_count(a) != message_count(b))
-        return message_count(a) > message_count(b);
+    if (p->is_ranked && rank_of(p, a) != rank_of(p, b))
+        return rank_of(p, a) > rank_of(p, b);
     return str_cmp(inbox_session_client(a), inbox_session_client(b)) < 0;
 }
 
@@ -238,6 +246,7 @@ void inbox_session_list(const struct inbox_machine *m, struct str fields, struct
     uint64_t max = f.count_max;
     struct page p = {.max = max < 1 ? 1 : max < INBOX_LIST_MAX ? (size_t)max : INBOX_LIST_MAX};
     p.is_ranked = f.is_ranked != 0;
+    p.is_by_size = f.is_by_size != 0;
     p.session = mem_new(p.max * sizeof *p.session);
     for (unsigned bucket = 0; bucket < INBOX_BUCKETS; bucket++) {
         const struct inbox_order *order = inbox_order_find(m, f.tenant, (uint8_t)bucket);

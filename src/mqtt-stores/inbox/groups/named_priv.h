@@ -15,7 +15,8 @@ static inline bool inbox_group_is_ordered(const struct inbox_group *g)
 
 struct inbox_need {
     uint64_t size;
-    uint64_t flags, disk_max, disk_free; /* of its insert */
+    uint64_t flags, disk_max, disk_free;                  /* of its insert */
+    uint64_t tenant_bytes, group_bytes, tenant_bytes_max; /* with INBOX_FLAG_TENANT_SHARE */
 };
 
 /* named.c */

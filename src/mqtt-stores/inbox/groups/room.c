@@ -1,4 +1,10 @@
 /* Decides whether the disk budget and the limits of a queue have room for a message.
+ *
+ * Each user of the budget may grow only while it is smaller than a multiple of the free part. So the
+ * largest one stops first. One client can have thousands of queues, so from format 7 on there are three
+ * levels of users: a queue, all shared subscriptions of a tenant, and the tenant. The multiple grows
+ * with each level, so a single large queue stops before its tenant does.
+ *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "inbox/groups/named_priv.h"
 
@@ -14,28 +20,100 @@
  * on, and takes messages in flight up to 98 %. The rest stays for smaller queues. */
 #define ASKING_DISK_FACTOR 4u
 #define MARGIN_DISK_FACTOR 64u
+#define GROUPS_DISK_FACTOR 24u
+#define CAUGHT_UP_GROUPS_DISK_FACTOR 32u /* abandoned groups do not stop those with a consumer */
+#define TENANT_DISK_FACTOR 64u
 #define GRANT_DIVISOR 16u /* of the free budget for one answer, as all loops ask at once */
 
-/* The free budget in the command is some seconds old, but includes the other ranges. */
-static uint64_t budget_left(const struct inbox_machine *m, const struct inbox_need *need)
+static bool has_tenant_share(const struct inbox_need *need)
 {
-    bool counts_kept = !(need->flags & INBOX_FLAG_KEPT_YIELD);
-    uint64_t used = inbox_machine_disk_bytes(m) - (counts_kept ? 0 : inbox_machine_kept_bytes(m));
+    return need->flags & INBOX_FLAG_TENANT_SHARE;
+}
+
+/* The numbers in the command are some seconds old, but include the other ranges. Those of the machine
+ * include a burst that has just begun. */
+static uint64_t node_budget_left(const struct inbox_machine *m, const struct inbox_need *need)
+{
+    if (need->disk_max == 0)
+        return UINT64_MAX;
+
+    uint64_t used = inbox_machine_disk_bytes(m);
+    if (need->flags & INBOX_FLAG_KEPT_YIELD)
+        used -= inbox_machine_kept_bytes(m);
+    if (has_tenant_share(need))
+        used += inbox_machine_key_bytes(m);
     return usec_min(need->disk_free, usec_until(used, need->disk_max));
 }
 
-/* Tells whether the queue stays below `factor` times the free budget. */
+static uint64_t tenant_bytes(const struct inbox_session *s, const struct inbox_need *need)
+{
+    return usec_max(need->tenant_bytes, s->tenant->footprint.disk_bytes);
+}
+
+/* The limit of a tenant acts on its queues as a smaller budget. */
+static uint64_t budget_left(const struct inbox_machine *m, const struct inbox_session *s,
+                            const struct inbox_need *need)
+{
+    uint64_t left = node_budget_left(m, need);
+    if (need->tenant_bytes_max == 0)
+        return left;
+    return usec_min(left, usec_until(tenant_bytes(s, need), need->tenant_bytes_max));
+}
+
+/* 0 unless s is the queue of a shared subscription. A message that many groups share counts for each of
+ * them, so their sum can exceed that of the tenant. */
+static uint64_t groups_bytes(const struct inbox_session *s, const struct inbox_need *need)
+{
+    if (!has_tenant_share(need) || !inbox_session_is_shared_subscription(s))
+        return 0;
+    uint64_t sum = usec_max(need->group_bytes, s->tenant->footprint.group_bytes);
+    return usec_min(sum, tenant_bytes(s, need));
+}
+
+/* Tells whether the queue may pass a used budget, as its client takes the message at once. One
+ * connection can join thousands of groups and acknowledge nothing, so these pass only while they are
+ * small together. */
+static bool is_caught_up(const struct inbox_session *s, const struct inbox_need *need,
+                         uint64_t bytes, uint64_t left)
+{
+    if (!inbox_session_is_connected(s) || bytes >= CAUGHT_UP_BYTES)
+        return false;
+
+    uint64_t of_groups = groups_bytes(s, need);
+    if (of_groups < CAUGHT_UP_BYTES)
+        return true;
+
+    uint64_t budget = need->disk_max;
+    if (budget == 0 || (need->tenant_bytes_max != 0 && need->tenant_bytes_max < budget))
+        budget = need->tenant_bytes_max;
+    return of_groups < budget / TENANT_DISK_FACTOR ||
+           of_groups / CAUGHT_UP_GROUPS_DISK_FACTOR + need->size < left;
+}
+
+/* Tells whether the queue stays below `factor` times the free budget, and its tenant within its share. */
 static bool is_within_share(const struct inbox_machine *m, const struct inbox_session *s,
                             const struct inbox_need *need, unsigned factor)
 {
-    bool counts_kept = !(need->flags & INBOX_FLAG_KEPT_YIELD);
-    uint64_t bytes = inbox_queue_bytes(s);
-    if (need->disk_max == 0 || (inbox_session_is_connected(s) && bytes < CAUGHT_UP_BYTES))
+    if (need->disk_max == 0 && need->tenant_bytes_max == 0)
         return true;
-    uint64_t left = budget_left(m, need);
+
     struct inbox_usage own = inbox_queue_usage(s);
-    bytes = usec_max(bytes, own.disk_bytes - (counts_kept ? 0 : own.kept_bytes));
-    return need->size <= left && (bytes + need->size) / factor < left;
+    uint64_t key_bytes =
+        has_tenant_share(need) ? inbox_long_key_bytes(s->client_len, own.messages) : 0;
+    uint64_t bytes = inbox_queue_bytes(s), left = budget_left(m, s, need);
+    if (is_caught_up(s, need, bytes + key_bytes, left))
+        return true;
+
+    bool counts_kept = !(need->flags & INBOX_FLAG_KEPT_YIELD);
+    bytes = key_bytes + usec_max(bytes, own.disk_bytes - (counts_kept ? 0 : own.kept_bytes));
+    if (need->size > left || (bytes + need->size) / factor >= left)
+        return false;
+    if (!has_tenant_share(need))
+        return true;
+
+    /* The message counts fully here, or one large message would take the room of the smaller users. */
+    return groups_bytes(s, need) / GROUPS_DISK_FACTOR + need->size <= left &&
+           tenant_bytes(s, need) / TENANT_DISK_FACTOR + need->size <= node_budget_left(m, need);
 }
 
 bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
@@ -119,12 +197,16 @@ void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t siz
     codec_record_begin(out, INBOX_K_Q_ROOM, INBOX_VERSION);
     inbox_put_ref(out, ref);
     inbox_put_u64(out, INBOX_TAG(room_query, flags),
-                  limits->is_rejecting ? INBOX_FLAG_REJECTING : 0);
+                  (limits->is_rejecting ? INBOX_FLAG_REJECTING : 0u) |
+                      (limits->share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u));
     inbox_put_u64(out, INBOX_TAG(room_query, count_max), limits->count_max);
     inbox_put_u64(out, INBOX_TAG(room_query, byte_max), limits->byte_max);
     inbox_put_u64(out, INBOX_TAG(room_query, size), size);
     inbox_put_u64(out, INBOX_TAG(room_query, disk_max), limits->disk_max);
     inbox_put_u64(out, INBOX_TAG(room_query, disk_free), limits->disk_free);
+    inbox_put_u64(out, INBOX_TAG(room_query, tenant_bytes), limits->share.disk_bytes);
+    inbox_put_u64(out, INBOX_TAG(room_query, group_bytes), limits->share.group_bytes);
+    inbox_put_u64(out, INBOX_TAG(room_query, tenant_bytes_max), limits->share.disk_bytes_max);
 }
 
 /* LOW ends the questions. A small message must not do so while a device repeats a larger one. */
@@ -151,8 +233,8 @@ static void answer_for_delaying(const struct inbox_machine *m, const struct inbo
     uint64_t free_bytes = max > 0 ? usec_until(inbox_queue_bytes(s), max) : UINT64_MAX;
     if (!inbox_room_in_budget(m, s, need))
         free_bytes = 0;
-    else if (need->disk_max > 0)
-        free_bytes = usec_min(free_bytes, budget_left(m, need) / GRANT_DIVISOR + 1);
+    else if (need->disk_max > 0 || need->tenant_bytes_max > 0)
+        free_bytes = usec_min(free_bytes, budget_left(m, s, need) / GRANT_DIVISOR + 1);
 
     enum inbox_fill fill = INBOX_FILL_HIGH;
     if (free_bytes == 0)
@@ -183,7 +265,13 @@ static enum inbox_fill session_fill_for(const struct inbox_machine *m,
 void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *reply)
 {
     const struct inbox_room_query f = inbox_room_query_of(fields);
-    const struct inbox_need need = {f.size, INBOX_FLAG_KEPT_YIELD, f.disk_max, f.disk_free};
+    const struct inbox_need need = {f.size,
+                                    INBOX_FLAG_KEPT_YIELD | (f.flags & INBOX_FLAG_TENANT_SHARE),
+                                    f.disk_max,
+                                    f.disk_free,
+                                    f.tenant_bytes,
+                                    f.group_bytes,
+                                    f.tenant_bytes_max};
     const struct inbox_session *s = inbox_session_find(m, f.ref.tenant, f.ref.client);
     if (s == NULL || (f.ref.incarnation != 0 && s->incarnation != f.ref.incarnation))
         buf_put_u8(reply, INBOX_FILL_LOW);

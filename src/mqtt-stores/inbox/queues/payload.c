@@ -183,6 +183,7 @@ static void payload_forget(struct inbox_machine *m, const struct inbox_series *s
                            struct inbox_payload *payload)
 {
     series->tenant->stat.shared_messages -= payload->size > 0;
+    series->tenant->footprint.disk_bytes -= payload->size;
     m->queues.disk_bytes -= payload->size;
     payload->size = 0;
 }
@@ -217,6 +218,7 @@ void inbox_payload_load(struct inbox_machine *m, struct str tenant, uint8_t buck
     payload->size = size;
     payload->bucket = bucket;
     series->tenant->stat.shared_messages++;
+    series->tenant->footprint.disk_bytes += size;
     m->queues.disk_bytes += size;
 }
 

@@ -202,6 +202,16 @@ void inbox_live_free_if_empty(struct inbox_machine *m, struct inbox_session *s)
     s->live = NULL;
 }
 
+struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s)
+{
+    struct inbox_usage usage = inbox_queue_usage(s);
+    struct inbox_footprint f = {.key_bytes = inbox_long_key_bytes(s->client_len, usage.messages)};
+    f.disk_bytes = usage.disk_bytes - usage.kept_bytes + f.key_bytes;
+    if (inbox_session_is_shared_subscription(s))
+        f.group_bytes = usec_max(f.disk_bytes, usage.bytes);
+    return f;
+}
+
 void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session *s,
                              uint64_t factor)
 {
@@ -210,6 +220,12 @@ void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session
     s->tenant->stat.bytes += factor * usage.bytes;
     m->queues.disk_bytes += factor * usage.disk_bytes;
     m->queues.kept_bytes += factor * usage.kept_bytes;
+
+    struct inbox_footprint own = inbox_queue_footprint(s);
+    s->tenant->footprint.disk_bytes += factor * own.disk_bytes;
+    s->tenant->footprint.group_bytes += factor * own.group_bytes;
+    s->tenant->footprint.key_bytes += factor * own.key_bytes;
+    m->queues.key_bytes += factor * own.key_bytes;
 }
 
 void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
@@ -240,6 +256,11 @@ uint64_t inbox_machine_disk_bytes(const void *m)
 uint64_t inbox_machine_kept_bytes(const void *m)
 {
     return ((const struct inbox_machine *)m)->queues.kept_bytes;
+}
+
+uint64_t inbox_machine_key_bytes(const void *m)
+{
+    return ((const struct inbox_machine *)m)->queues.key_bytes;
 }
 
 /* --- removing items */

@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "inbox/named.h"
 #include "inbox/rows/inbox_priv.h"
 
 #define INBOX_SUBS_BYTES_MAX (16u << 20) /* size of all filters in one session */
@@ -118,6 +119,11 @@ static inline struct inbox_group *inbox_session_group(const struct inbox_session
     return s->live != NULL ? s->live->group : NULL;
 }
 
+static inline bool inbox_session_is_shared_subscription(const struct inbox_session *s)
+{
+    return inbox_is_group(inbox_session_client(s)) && !inbox_is_named(inbox_session_client(s));
+}
+
 static inline struct inbox_segments *inbox_session_segments(const struct inbox_session *s)
 {
     return s->live != NULL ? s->live->segments : NULL;
@@ -174,6 +180,8 @@ struct inbox_live *inbox_live_wake(struct inbox_session *s);
 const struct inbox_live *inbox_live_view(const struct inbox_session *s, struct inbox_live *room);
 /* As of the last inbox_queue_changed. */
 struct inbox_usage inbox_queue_usage(const struct inbox_session *s);
+/* The same for the footprint of its tenant on disk. */
+struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s);
 /* A row of a message has the fields of its queue between these two. */
 struct buf *inbox_message_row_begin(struct inbox_apply_ctx *st,
                                     const struct inbox_content *content);

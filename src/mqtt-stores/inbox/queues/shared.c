@@ -56,6 +56,7 @@ static void shared_count(struct inbox_machine *m, struct inbox_shared_message *s
 {
     shared->tenant = t;
     t->stat.shared_messages++;
+    t->footprint.disk_bytes += shared->size;
     m->queues.disk_bytes += shared->size;
     t->shared_buckets[shared->shared_bucket / 64] |= UINT64_C(1) << shared->shared_bucket % 64;
 }
@@ -64,6 +65,7 @@ static void shared_uncount(struct inbox_machine *m, const struct inbox_shared_me
                            struct inbox_tenant *t)
 {
     t->stat.shared_messages--;
+    t->footprint.disk_bytes -= shared->size;
     m->queues.disk_bytes -= shared->size;
     inbox_tenant_unref(m, t);
 }

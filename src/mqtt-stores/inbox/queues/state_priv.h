@@ -19,6 +19,7 @@ struct inbox_queues_machine {
     uint64_t last_set_serial;          /* not replicated */
     bool may_have_copies;              /* not replicated: of shared messages, since a merge */
     uint64_t disk_bytes, kept_bytes;   /* of all queues and shared messages */
+    uint64_t key_bytes;                /* the sum of inbox_footprint.key_bytes */
     /* Not replicated (garbage.c): the time of the next step, when the first of the present rows GARBAGE was
      * added, and when a queue that drains fast last added rows. */
     uint64_t next_garbage_ms, garbage_since_ms, drained_ms;

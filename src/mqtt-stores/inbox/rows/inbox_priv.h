@@ -9,6 +9,7 @@
 
 struct inbox_tenant {
     struct inbox_stat stat;
+    struct inbox_footprint footprint;
     uint64_t refs; /* number of sessions, shared messages and wills that refer to this tenant */
     /* its first bucket in this range, where shared messages are stored */
     uint8_t shared_bucket;
@@ -160,6 +161,13 @@ static inline struct str inbox_session_tenant(const struct inbox_session *s)
     return str_view(s->tenant->name, s->tenant->len);
 }
 
+/* What the session adds to inbox_footprint.memory_bytes. */
+static inline uint64_t inbox_session_memory_bytes(const struct inbox_session *s)
+{
+    const uint64_t fixed_bytes = 512; /* with its places in the tables */
+    return fixed_bytes + s->client_len + s->user_len + (s->will != NULL ? s->will->len : 0);
+}
+
 /* wire.c */
 void inbox_element_put(struct buf *b, const struct inbox_element *e);
 must_use bool inbox_element_next(struct codec_cursor *c, struct inbox_element *out);
@@ -221,4 +229,6 @@ uint8_t inbox_validate_name(struct inbox_machine *m, struct str tenant, struct s
 void inbox_reply_outcome(struct inbox_apply_ctx *st, uint8_t outcome);
 uint64_t inbox_name_hash(struct str tenant, struct str client);
 void inbox_session_put_user(struct inbox_session *s, struct str user);
+/* Frees the former will, and takes this one, which may be NULL. */
+void inbox_session_replace_will(struct inbox_session *s, struct inbox_will *will);
 struct str inbox_user_truncate(struct str user);

@@ -31,6 +31,7 @@ enum inbox_flag {
     INBOX_FLAG_IGNORES_BINDING = 1 << 18,
     INBOX_FLAG_TAKES_WARNINGS = 1 << 19,
     INBOX_FLAG_AWAITS_HANDOVER = 1 << 20,
+    INBOX_FLAG_TENANT_SHARE = 1 << 21,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */

@@ -49,6 +49,18 @@ void inbox_tenant_unref(struct inbox_machine *m, struct inbox_tenant *t)
     mem_free(t);
 }
 
+bool inbox_machine_footprint_next(const void *m, size_t *at, struct str *out_tenant,
+                                  struct inbox_footprint *out)
+{
+    const struct inbox_tenant *t = map_next(&((const struct inbox_machine *)m)->tenants, at);
+    if (t == NULL)
+        return false;
+
+    *out_tenant = str_view(t->name, t->len);
+    *out = t->footprint;
+    return true;
+}
+
 struct session_key {
     struct str tenant, client;
 };
@@ -78,6 +90,14 @@ void inbox_session_put_user(struct inbox_session *s, struct str user)
     s->user_len = (uint16_t)user.n;
     if (user.n > 0)
         memcpy(s->client + s->client_len, user.p, user.n);
+}
+
+void inbox_session_replace_will(struct inbox_session *s, struct inbox_will *will)
+{
+    s->tenant->footprint.memory_bytes -= inbox_session_memory_bytes(s);
+    mem_free(s->will);
+    s->will = will;
+    s->tenant->footprint.memory_bytes += inbox_session_memory_bytes(s);
 }
 
 /* Plugins may return longer names than a CONNECT packet can have. */

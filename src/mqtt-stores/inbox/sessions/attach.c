@@ -43,7 +43,7 @@ static void write_will(struct inbox_apply_ctx *st, struct inbox_session *s,
     struct str will = f->will;
     if (will.n == 0)
         return;
-    s->will = inbox_will_new((uint32_t)f->will_delay_sec, will);
+    inbox_session_replace_will(s, inbox_will_new((uint32_t)f->will_delay_sec, will));
     inbox_session_write_will(st, s);
 }
 

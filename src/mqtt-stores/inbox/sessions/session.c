@@ -88,6 +88,8 @@ struct inbox_session *inbox_session_set_user(struct inbox_machine *m, struct inb
     memcpy(copy, s, sizeof *s);
     memcpy(copy->client, s->client, s->client_len);
     inbox_session_put_user(copy, user);
+    s->tenant->footprint.memory_bytes +=
+        inbox_session_memory_bytes(copy) - inbox_session_memory_bytes(s);
     list_init(&copy->owner_link);
     if (copy->owner_entry != NULL)
         list_push_back(&copy->owner_entry->attached, &copy->owner_link);
@@ -106,6 +108,7 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
     heap_del(&m->due, &s->due);
     s->tenant->stat.sessions -= inbox_session_group(s) == NULL;
     s->tenant->stat.subs -= s->sub_count;
+    s->tenant->footprint.memory_bytes -= inbox_session_memory_bytes(s);
     inbox_queue_count_usage(m, s, UINT64_MAX);
     inbox_group_free(inbox_session_group(s));
     for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++)

@@ -216,7 +216,7 @@ void inbox_session_drop_will(struct inbox_apply_ctx *st, struct inbox_session *s
     if (s->will == NULL)
         return;
     range_out_del(st->out, inbox_row_key(st->m, s, INBOX_ROW_WILL));
-    s->will = mem_free(s->will);
+    inbox_session_replace_will(s, NULL);
 }
 
 void inbox_pending_will_add(struct inbox_apply_ctx *st, const struct inbox_session *s,

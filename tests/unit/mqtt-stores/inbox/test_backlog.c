@@ -150,6 +150,53 @@ START_TEST(disk_budget_stops_the_largest_queue)
 }
 END_TEST
 
+/* Returns how many messages the queue has taken. */
+static unsigned fill_queue(struct fixture *w, const struct inbox_ref *ref,
+                           struct inbox_limits limits)
+{
+    unsigned count = 0;
+    while (insert_limited(w, ref, limits, STR(TEXT)) == INBOX_OK)
+        count++;
+    return count;
+}
+
+START_TEST(long_keys_count_only_in_format_7)
+{
+    struct fixture w;
+    char name[2001] = {0};
+    struct inbox_limits limits = {.disk_max = 20000, .disk_free = 20000, .share.is_enforced = true};
+    fixture_open(&w);
+    struct inbox_ref ref = away_client(&w, memset(name, 'c', sizeof name - 1));
+    ck_assert_uint_eq(fill_queue(&w, &ref, limits), 10);
+    replica_reload(&w.r);
+    ck_assert_uint_eq(fill_queue(&w, &ref, limits), 0);
+
+    limits.share.is_enforced = false;
+    ck_assert_uint_gt(fill_queue(&w, &ref, limits), 200);
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(bytes_of_a_tenant_in_other_ranges_count)
+{
+    struct fixture w;
+    struct inbox_limits limits = {.disk_max = 1000000, .disk_free = 10000};
+    fixture_open(&w);
+    struct inbox_ref ref = away_client(&w, "device");
+    limits.share = (struct inbox_tenant_share){.is_enforced = true, .disk_bytes = 900000};
+    ck_assert_uint_eq(insert_limited(&w, &ref, limits, STR(TEXT)), INBOX_E_DROPPED);
+    check_drop(&w, INBOX_DROP_DISK, 1);
+
+    limits.share.disk_bytes = 90000;
+    ck_assert_uint_eq(insert_limited(&w, &ref, limits, STR(TEXT)), INBOX_OK);
+
+    limits.disk_max = 0; /* the limit of the tenant needs no budget */
+    limits.share.disk_bytes_max = 90000;
+    ck_assert_uint_eq(insert_limited(&w, &ref, limits, STR(TEXT)), INBOX_E_DROPPED);
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(exchanges_of_many_publishers_are_stored_once)
 {
     struct fixture w;
@@ -371,6 +418,8 @@ Suite *inbox_backlog_suite(void)
     tcase_add_test(t, commit_frees_the_bytes_up_to_its_offset);
     tcase_add_test(t, queue_of_format_2_continues_in_format_3);
     tcase_add_test(t, disk_budget_stops_the_largest_queue);
+    tcase_add_test(t, long_keys_count_only_in_format_7);
+    tcase_add_test(t, bytes_of_a_tenant_in_other_ranges_count);
     tcase_add_test(t, exchanges_of_many_publishers_are_stored_once);
     tcase_add_test(t, rows_of_an_ended_queue_are_deleted_in_steps);
     tcase_add_test(t, many_queues_are_deleted_by_small_commands);

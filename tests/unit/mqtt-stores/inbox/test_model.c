@@ -70,7 +70,8 @@ static void put_insert(struct rng *r, struct buf *out, struct model *m)
                                     .limits = {.count_max = 20,
                                                .byte_max = rng_below(r, 3) == 0 ? 4000 : 0,
                                                .disk_max = rng_below(r, 3) == 0 ? 30000 : 0,
-                                               .disk_free = 30000}};
+                                               .disk_free = 30000,
+                                               .share = {.is_enforced = m->text % 2 == 0}}};
         message_put(out, &msg, str_view(text, rng_below(r, 2) ? sizeof text : 10));
         for (size_t i = 0; i < CLIENTS; i++) {
             if (rng_below(r, 4) == 0)
