@@ -48,12 +48,29 @@ static void tenant_free_if_empty(struct retain_machine *m, struct retain_tenant 
     mem_free(t);
 }
 
+bool retain_machine_memory_next(const void *m, size_t *at, struct str *out_tenant,
+                                uint64_t *out_bytes)
+{
+    const struct retain_tenant *t = map_next(&((const struct retain_machine *)m)->tenants, at);
+    if (t == NULL)
+        return false;
+
+    *out_tenant = t->name.view;
+    *out_bytes = t->memory_bytes;
+    return true;
+}
+
 /* ---- items ----------------------------------------------------------------------------------- */
 
 static struct retain_item *item_find(const struct retain_machine *m, struct str key)
 {
     struct skip_node *n = skip_find(&m->items, key);
     return n != NULL ? container_of(n, struct retain_item, node) : NULL;
+}
+
+static uint64_t item_memory_bytes(const struct retain_item *item)
+{
+    return sizeof *item + item->node.key.n + retain_item_value(item).n;
 }
 
 static void item_free(struct retain_machine *m, struct retain_item *item)
@@ -66,6 +83,7 @@ static void item_free(struct retain_machine *m, struct retain_item *item)
     if (t != NULL) {
         t->topics--;
         t->bytes -= item->bytes;
+        t->memory_bytes -= item_memory_bytes(item);
         tenant_free_if_empty(m, t);
     } else {
         m->tombstone_count--;
@@ -100,6 +118,8 @@ static void item_set(struct retain_machine *m, struct str tenant, struct str key
     item->bytes = (uint32_t)(key.n + value.n);
     item->tenant_len = (uint32_t)tenant.n;
     memcpy(text + key.n, value.p, inline_len);
+    if (t != NULL)
+        t->memory_bytes += item_memory_bytes(item);
     m->hash += item->hash;
     m->count++;
     skip_put(&m->items, &item->node);
@@ -488,6 +508,8 @@ static void move_stats(struct retain_machine *left, struct retain_machine *right
         if (to == NULL || !str_eq(to->name.view, from->name.view))
             to = tenant_ensure(right, from->name.view);
         item->tenant = to;
+        to->memory_bytes += item_memory_bytes(item);
+        from->memory_bytes -= item_memory_bytes(item);
         to->topics++;
         to->bytes += item->bytes;
         from->topics--;

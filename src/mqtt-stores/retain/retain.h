@@ -109,3 +109,7 @@ struct retain_stat {
 };
 void retain_query_stat(struct buf *out, struct str tenant);
 must_use bool retain_reply_stat(struct str reply, struct retain_stat *out);
+
+/* Iterates over the tenants of a machine, with the memory of their topics. Begin with *at = 0. */
+must_use bool retain_machine_memory_next(const void *m, size_t *at, struct str *out_tenant,
+                                         uint64_t *out_bytes);

@@ -11,6 +11,7 @@
 struct retain_tenant {
     struct str_owned name;
     uint64_t topics, bytes;
+    uint64_t memory_bytes; /* of its items */
 };
 
 /* One retained message or tombstone. */

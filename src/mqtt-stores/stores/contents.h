@@ -50,6 +50,9 @@ struct stores_session_info {
 /* The client identifier, or the filter of a shared subscription as in SUBSCRIBE. */
 struct str stores_queue_name(const struct stores_session_info *s);
 
+/* The bytes of its messages, and of a long name in their keys. */
+uint64_t stores_queue_size(const struct stores_session_info *s);
+
 struct stores_session_filter {
     struct str filter; /* as in the SUBSCRIBE packet */
     uint8_t qos;
@@ -102,6 +105,7 @@ struct stores_session_query {
     struct str topic;   /* that a subscription of the session matches */
     uint32_t count_max; /* 1 .. STORES_SESSION_PAGE_MAX */
     bool is_ranked;     /* the longest queues first, also those of shared subscriptions */
+    bool is_by_size;    /* ranks by stores_queue_size; leaders of older versions choose by length */
     bool omits_filters;
 };
 void stores_list_sessions(struct stores_client *c, const struct stores_session_query *q,

@@ -8,6 +8,7 @@
 #include "dist/dist.h"
 #include "retain/retain.h"
 #include "stores/accounts/accounts_priv.h"
+#include "stores/upkeep/census_priv.h"
 #include "stores/upkeep/disk_budget_priv.h"
 #include "stores/sessions/group_priv.h"
 #include "stores/messages/insert_priv.h"
@@ -196,6 +197,7 @@ static int tables_open(struct stores *s)
                                  .machine_conf = (void *)(uintptr_t)&retain,
                                  .is_sharded = true,
                                  .is_upgrading = &s->has_coarse_splits,
+                                 .host = {.arg = s, .ready = stores_census_on_retain_ready},
                                  .voter_count = c->retain_voter_count,
                                  .learner_count = -1},
         [STORES_TABLE_ACCOUNTS] = {.name = "accounts.store",
@@ -259,6 +261,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         stores_route_audit_init(c);
         stores_survey_init(c);
         stores_verify_init(c);
+        stores_census_init(c);
         stores_disk_budget_init(c);
         stores_local_route_init(c);
         if (conf->cluster_view != NULL) {
@@ -318,6 +321,7 @@ struct stores *stores_free(struct stores *s)
         stores_survey_deinit(c);
         stores_verify_deinit(c);
         stores_disk_budget_deinit(c);
+        stores_census_deinit(c);
         stores_local_route_deinit(c);
         size_t at = 0;
         for (struct stores_live_session *live; (live = map_next(&c->live_sessions, &at)) != NULL;

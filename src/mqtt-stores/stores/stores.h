@@ -136,6 +136,11 @@ struct stores_host {
     struct blob_pool *(*payloads)(void *arg, struct str tenant);
 };
 
+/* What the process uses, and what it may have before the system ends it; 0: unknown. */
+struct stores_memory {
+    uint64_t used_bytes, max_bytes;
+};
+
 struct stores_conf {
     struct uuid node;
     uint64_t epoch;
@@ -151,6 +156,8 @@ struct stores_conf {
     usec_t timeout_usec; /* timeout of one operation; 0: 5 s */
     usec_t connect_usec; /* timeout of a claim and of what a client waits for after it; 0: 9 s */
     unsigned durability; /* enum kv_durability for all three stores */
+    struct stores_memory (*measure_memory)(void *arg); /* on loop 0; may be NULL */
+    void *measure_arg;
     bool has_old_format; /* FORMAT_FIRST until stores_format_raise */
     bool has_tiny_steps; /* for simulators: a few receivers of a few bytes make a broadcast */
 };
@@ -353,6 +360,9 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
  * of this node, which share one route. */
 bool stores_sub_is_known(const struct stores_client *c, struct str tenant, struct str client,
                          const struct codec_topic_filter *f);
+/* Tells whether f is a shared subscription that has a member in the index of this node. */
+bool stores_group_is_known(const struct stores_client *c, struct str tenant,
+                           const struct codec_topic_filter *f);
 /* Stores the position of a replay for later attaches. An empty one ends the replay. E_NO_SUB. */
 void stores_replay_save(struct stores_client *c, const struct stores_session *s,
                         const struct stores_replay *replay, stores_done *done, void *arg);
@@ -384,10 +394,11 @@ struct stores_inserted {
 };
 typedef void stores_inserted_cb(void *arg, const struct stores_inserted *r);
 
-/* The limits of a tenant for each queue. 0: none. */
+/* The limits of a tenant for its queues. 0: none. */
 struct stores_queue_limits {
-    uint64_t count_max, byte_max;
-    bool is_rejecting; /* a full queue refuses a message instead of dropping it */
+    uint64_t count_max, byte_max; /* of each */
+    uint64_t stored_bytes_max;    /* of all on one node */
+    bool is_rejecting;            /* a full queue refuses a message instead of dropping it */
 };
 
 /* The origin of a message. */

@@ -11,6 +11,7 @@
 #include "inbox/inbox.h"
 #include "net/loop.h"
 #include "stores/core/admission_priv.h"
+#include "stores/core/footprint_priv.h"
 #include "stores/core/payload_cache_priv.h"
 #include "stores/core/table_priv.h"
 #include "stores/accounts/state_priv.h"
@@ -35,6 +36,7 @@ struct stores_client {
     struct stores_verify verify;
     struct stores_witness witness;
     struct stores_disk_loop disk;
+    struct stores_census_loop census;
     struct map live_sessions; /* struct stores_live_session by tenant and client */
     size_t deferred_bytes;    /* sum of their deferred messages */
     size_t kept_bytes;        /* of the fetches that were read ahead (sessions/fetch.c) */
@@ -75,6 +77,7 @@ struct stores {
     /* The smallest disk budget of any node (0: none), and the smallest unused part of one. */
     _Atomic uint64_t disk_max, disk_free;
     struct stores_disk_budget disk;
+    struct stores_footprints footprints;
     struct stores_room room;
     _Atomic usec_t groups_kept_until, publishes_held_until; /* reroute.h */
     _Atomic unsigned reroute_count;

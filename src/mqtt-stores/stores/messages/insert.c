@@ -71,21 +71,15 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .floor = from->floor,
         .is_for_connected = from->is_for_connected,
         .is_long = stores_can(c, FORMAT_CAN_LONG_QUEUES),
-        .limits = {.count_max = from->limits.count_max,
-                   .byte_max = from->limits.byte_max,
-                   .disk_max = from->is_moved ? 0
-                                              : atomic_load_explicit(&c->stores->disk_max,
-                                                                     memory_order_relaxed),
-                   .disk_free = atomic_load_explicit(&c->stores->disk_free, memory_order_relaxed),
-                   .is_rejecting = from->limits.is_rejecting || c->stores->disk.is_short,
-                   .ignores_kept = has_rules,
-                   .takes_warnings = stores_can(c, FORMAT_CAN_WAITING_QUEUES)},
+        .limits = stores_footprint_limits(c, tenant, &from->limits),
         .is_unrepeatable = has_rules && (from->is_will || from->is_acknowledged),
         .is_never_dropped = msg->is_retried,
         .has_copies = from->has_copies,
         .is_compact = stores_can(c, FORMAT_CAN_BROADCASTS),
         .awaits_handover = msg->qos == 0 && stores_can(c, FORMAT_CAN_ORDERED_QOS0),
     };
+    if (from->is_moved)
+        m.limits.disk_max = 0;
     if (msg->has_expiry && !from->is_awaited && stores_can(c, FORMAT_CAN_QUEUE_EXPIRY))
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;
     if (m.publisher == 0 && must_be_stored_once(r, count))

@@ -114,12 +114,7 @@ void stores_room_ask(struct stores_client *c, const struct stores_session *queue
     q->op.is_query = true;
     q->op.deadline = usec_add(net_loop_now(c->net), CONTACT_ELECTION_USEC);
     inbox_key(&q->op.key, queue->tenant, queue->client);
-    const struct inbox_limits limits = {.count_max = of_tenant.count_max,
-                                        .byte_max = of_tenant.byte_max,
-                                        .disk_max = c->stores->disk_max,
-                                        .disk_free = c->stores->disk_free,
-                                        .is_rejecting =
-                                            of_tenant.is_rejecting || c->stores->disk.is_short};
+    const struct inbox_limits limits = stores_footprint_limits(c, queue->tenant, &of_tenant);
     inbox_query_room(&q->op.bytes,
                      &(struct inbox_ref){queue->tenant, queue->client, queue->incarnation, 0}, size,
                      &limits);

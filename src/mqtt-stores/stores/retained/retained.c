@@ -43,6 +43,7 @@ struct put {
     uint32_t expiry_sec;
     /* its client may have cleared the topic since, so only replace an existing message */
     bool is_late;
+    bool lacks_memory;       /* the tenant gets no further topic */
     bool is_forced;          /* replaces a message with a later time */
     uint64_t will_id;        /* 0: not a will */
     uint64_t alive_hlc;      /* as in struct stores_retain_rules */
@@ -93,6 +94,8 @@ static void put_send(struct put *put)
     else if (m.payload.n == 0 && needs_tombstone &&
              stores_can(put->op.client, FORMAT_CAN_TOMBSTONES))
         retain_command_clear(out, tenant, &m);
+    else if (put->lacks_memory && !put->is_forced) /* a forced one has just cleared its topic */
+        retain_command_set(out, tenant, &m, /*topic_max=*/1, put->byte_max);
     else
         retain_command_set(out, tenant, &m, put->topic_max, put->byte_max);
     put->op.is_query = false;
@@ -239,9 +242,10 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
     stores_retained_limit_for_range(c, tenant, buf_str(&put->op.key), &put->topic_max,
                                     &put->byte_max);
     /* A will has no publisher who could repeat it, and an upgrade needs its topic in $bilrost. */
-    if (c->stores->disk.is_at_reserve && !rules->is_will &&
-        !str_has_prefix(msg->topic, STR("$bilrost/")))
+    bool is_for_upgrade = str_has_prefix(msg->topic, STR("$bilrost/"));
+    if (c->stores->disk.is_at_reserve && !rules->is_will && !is_for_upgrade)
         put->byte_max = 1;
+    put->lacks_memory = !is_for_upgrade && stores_footprint_lacks_memory(c, tenant);
     put_send(put);
 }
 

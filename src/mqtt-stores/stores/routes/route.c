@@ -256,6 +256,15 @@ bool stores_sub_is_known(const struct stores_client *c, struct str tenant, struc
     return stores_index_has_route(c->stores, &route);
 }
 
+bool stores_group_is_known(const struct stores_client *c, struct str tenant,
+                           const struct codec_topic_filter *f)
+{
+    const struct dist_index *index = c->stores->index;
+    const struct dist_filter *entry = dist_index_find(index, tenant, f->filter);
+    return f->group.n > 0 && entry != NULL &&
+           dist_group_find(index, entry, stores_route_share(f), f->group) != NULL;
+}
+
 /* ---- routes of live sessions ---- */
 
 /* Builds the route of this node, or of one member of a shared subscription. The client of a member

@@ -223,7 +223,7 @@ struct page_op {
     struct stores_session_info *session; /* views into replies */
     size_t count, cap;
     struct str bound; /* a range has unlisted sessions after this one; p NULL: none has */
-    bool is_more, is_ranked, is_partial;
+    bool is_more, is_ranked, is_by_size, is_partial;
     stores_session_page_cb *cb;
     void *arg;
 };
@@ -241,12 +241,27 @@ static int compare_longest_first(const void *a, const void *b)
     return n < m ? 1 : n > m ? -1 : compare_by_client(a, b);
 }
 
+uint64_t stores_queue_size(const struct stores_session_info *s)
+{
+    return s->bytes + inbox_long_key_bytes(s->client.n, s->queue_count + s->qos0_count);
+}
+
+static int compare_largest_first(const void *a, const void *b)
+{
+    uint64_t n = stores_queue_size(a), m = stores_queue_size(b);
+    if (n == m)
+        return compare_by_client(a, b);
+    return n < m ? 1 : -1;
+}
+
 /* Sorts the sessions of all ranges and keeps one page. */
 static void page_end(struct page_op *page, enum outcome outcome)
 {
+    int (*compare)(const void *a, const void *b) = compare_by_client;
+    if (page->is_ranked)
+        compare = page->is_by_size ? compare_largest_first : compare_longest_first;
     if (page->count > 1)
-        qsort(page->session, page->count, sizeof *page->session,
-              page->is_ranked ? compare_longest_first : compare_by_client);
+        qsort(page->session, page->count, sizeof *page->session, compare);
     while (page->bound.p != NULL && str_cmp(page->session[page->count - 1].client, page->bound) > 0)
         page->count--;
     if (page->count > page->count_max) {
@@ -307,6 +322,7 @@ void stores_list_sessions(struct stores_client *c, const struct stores_session_q
     struct page_op *page = stores_op_new(c, STORES_TABLE_INBOX, sizeof *page, on_page_reply);
     page->count_max = q->count_max;
     page->is_ranked = q->is_ranked;
+    page->is_by_size = q->is_by_size;
     page->cb = cb;
     page->arg = arg;
     page->op.is_query = true;
@@ -320,6 +336,7 @@ void stores_list_sessions(struct stores_client *c, const struct stores_session_q
                                                                  .after = q->after,
                                                                  .count_max = q->count_max,
                                                                  .is_ranked = q->is_ranked,
+                                                                 .is_by_size = q->is_by_size,
                                                                  .omits_filters = q->omits_filters,
                                                                  .byte_max = PAGE_BYTES_MAX});
     stores_op_send(&page->op);

@@ -18,6 +18,7 @@
 #include "cluster/cluster.h"
 #include "codec/cursor.h"
 #include "kv/disk.h"
+#include "stores/upkeep/census_priv.h"
 #include "stores/upkeep/disk_budget_priv.h"
 #include "stores/upkeep/orphan_priv.h"
 #include "stores/core/stores_priv.h"
@@ -34,12 +35,6 @@
 #define COPIES_USEC (10 * USEC_SEC) /* a merged range has deleted its second copies by then */
 #define QUORUM_NODES 3u
 #define SAMPLE_USEC (5 * USEC_SEC)
-
-struct replica {
-    struct list link;
-    struct kv_range_id id;
-    const void *machine;
-};
 
 static uint64_t bytes_left(uint64_t max, uint64_t used)
 {
@@ -222,19 +217,24 @@ struct stores_disk_usage stores_disk_usage_get(const struct stores *s)
 
 /* ---- each loop ---- */
 
+static uint64_t all_bytes_of(const void *machine)
+{
+    return inbox_machine_disk_bytes(machine) + inbox_machine_key_bytes(machine);
+}
+
 static uint64_t used_by(const struct stores_client *c, const void *machine)
 {
     bool has_rule = stores_can(c, FORMAT_CAN_QUEUE_ROOM);
-    return inbox_machine_disk_bytes(machine) - (has_rule ? inbox_machine_kept_bytes(machine) : 0);
+    return all_bytes_of(machine) - (has_rule ? inbox_machine_kept_bytes(machine) : 0);
 }
 
 /* Returns whether the sums have changed. */
 static bool measure(struct stores_client *c)
 {
     uint64_t used = 0, all = 0;
-    list_each_item (replica, &c->disk.replicas, const struct replica, link) {
+    list_each_item (replica, &c->disk.replicas, const struct stores_replica, link) {
         used += used_by(c, replica->machine);
-        all += inbox_machine_disk_bytes(replica->machine);
+        all += all_bytes_of(replica->machine);
     }
     bool is_changed = atomic_exchange(&c->disk.kept_bytes, all - used) != all - used;
     atomic_store_explicit(&c->disk.grown_bytes, (int64_t)used - c->disk.loaded_bytes,
@@ -250,40 +250,32 @@ static void on_timer(void *arg, usec_t now)
     if (s->is_stopping)
         return; /* kv has freed the machines */
     bool is_busy = measure(c);
+    is_busy |= stores_census_take(c);
     if (c->loop == 0) {
         uint64_t free_before = atomic_load_explicit(&s->disk_free, memory_order_relaxed);
         budget_update(s);
+        stores_census_share(s);
         sample_take(s, now);
         /* Other programs change the free space a little at all times. */
         is_busy |= distance(free_before, s->disk_free) > free_before / 1024;
+        is_busy |= s->footprints.memory_room != UINT64_MAX;
     }
     if (s->disk.must_trim)
         stores_orphans_trim_kept(c);
     net_timer_set(c->net, &c->disk.timer, usec_add(now, is_busy ? BUSY_USEC : IDLE_USEC));
 }
 
-static void replica_free(struct replica *replica)
-{
-    list_del(&replica->link);
-    mem_free(replica);
-}
-
 void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool is_ready)
 {
     struct stores *s = arg;
     struct stores_client *c = &s->client[r->loop];
-    list_each_item (replica, &c->disk.replicas, struct replica, link) {
-        if (replica->id.epoch != r->id.epoch || replica->id.id != r->id.id)
-            continue;
-        c->disk.loaded_bytes -= (int64_t)used_by(c, replica->machine);
-        replica_free(replica);
-    }
+    const void *former = stores_replica_remove(&c->disk.replicas, r);
+    if (former != NULL)
+        c->disk.loaded_bytes -= (int64_t)used_by(c, former);
     if (!is_ready)
         return;
-    struct replica *replica = mem_new(sizeof *replica);
-    replica->id = r->id;
-    replica->machine = r->machine;
-    list_push_back(&c->disk.replicas, &replica->link);
+
+    stores_replica_add(&c->disk.replicas, r);
     c->disk.loaded_bytes += (int64_t)used_by(c, r->machine);
 }
 
@@ -318,6 +310,6 @@ void stores_disk_budget_init(struct stores_client *c)
 void stores_disk_budget_deinit(struct stores_client *c)
 {
     net_timer_del(c->net, &c->disk.timer);
-    list_each (&c->disk.replicas, it)
-        replica_free(container_of(it, struct replica, link));
+    list_pop_each (replica, &c->disk.replicas, struct stores_replica, link)
+        mem_free(replica);
 }

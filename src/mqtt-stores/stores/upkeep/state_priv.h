@@ -43,6 +43,11 @@ struct stores_disk_loop {
         grown_bytes; /* used_bytes without loaded_bytes: a loaded replica is no growth */
 };
 
+struct stores_census_loop {
+    struct list retain_replicas;
+    struct stores_footprint_table *_Atomic table; /* the sums of this loop; NULL: none yet */
+};
+
 #define STORES_DISK_SAMPLE_COUNT 12
 
 /* What a node tells the others. */

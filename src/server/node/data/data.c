@@ -201,6 +201,13 @@ static int kv_open(struct node *n, char error[NODE_ERROR_MAX])
 }
 
 /* Creates the stores for subscriptions, sessions and retained messages, and starts the broker. */
+static struct stores_memory measure_memory(void *arg)
+{
+    struct node *n = arg;
+    node_memory_measure(&n->memory_gauge, n->memory_limit);
+    return (struct stores_memory){n->memory_gauge.used_bytes, n->memory_gauge.max_bytes};
+}
+
 int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     const struct node_conf *c = n->conf;
@@ -208,6 +215,8 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
     if (r)
         return r;
     struct stores_conf conf = {
+        .measure_memory = measure_memory,
+        .measure_arg = n,
         .node = n->uuid,
         .epoch = n->epoch,
         .loop = n->loop,

@@ -11,5 +11,13 @@ void node_memory_purge_start(void);
  * if that is lower.  0: unknown. */
 uint64_t node_memory_usable(uint64_t service_limit);
 
+/* What the process uses of the tightest of its limits: node_memory_usable, RLIMIT_DATA and RLIMIT_AS. */
+struct node_memory_gauge {
+    uint64_t used_bytes, max_bytes; /* 0: unknown */
+    /* The address space without memory behind it, at the first measurement: stacks and libraries. */
+    uint64_t data_overhead, total_overhead;
+};
+void node_memory_measure(struct node_memory_gauge *g, uint64_t service_limit);
+
 /* The bytes for queues and buffers with this value of the key memory_max.  0: no limit. */
 uint64_t node_memory_max(int64_t configured, uint64_t service_limit);

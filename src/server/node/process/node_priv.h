@@ -15,6 +15,7 @@
 #include "net/tls.h"
 #include "net/worker.h"
 #include "node/node.h"
+#include "node/process/memory_priv.h"
 
 /* A heartbeat to a loop. */
 struct node_loop_heartbeat {
@@ -200,6 +201,7 @@ struct node {
     usec_t ready_deadline;                 /* the node reports `ready` at this time at the latest */
     usec_t status_reported_at;
     uint64_t memory_limit; /* memory limit of the service; 0: none */
+    struct node_memory_gauge memory_gauge;
     /* life/warning.c; lines of text */
     struct buf warnings;         /* the logged ones: about certificates, then value_warnings */
     struct buf reload_warning;   /* why the last reload was refused; empty: it was not */

@@ -1,0 +1,94 @@
+/* Derives the limits of a tenant from what it stores. upkeep/census.c measures that.
+ *
+ * Sessions, subscriptions and retained topics are in the memory of each replica. A node that they have
+ * filled cannot even start again. So the nodes measure their real memory, and a tenant may add state only
+ * while it is smaller than a multiple of what is left. The sizes of the tenants are estimates, which
+ * decide only the order in which they stop.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "stores/core/footprint_priv.h"
+
+#include "base/hash.h"
+#include "dist/index.h"
+#include "stores/core/stores_priv.h"
+
+/* A tenant that has all the memory of a node stops at five sixths of the room. */
+#define MEMORY_FACTOR 5u
+#define ROUTE_BYTES 400u /* of an ordinary subscription, in the index and in its session */
+
+uint64_t stores_footprint_id(struct str tenant)
+{
+    return hash_str(tenant, 0);
+}
+
+struct stores_footprint stores_footprint_find(const struct stores_footprint_table *t, uint64_t id)
+{
+    size_t low = 0, high = t != NULL ? t->count : 0;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (t->entry[middle].id == id)
+            return t->entry[middle].value;
+
+        if (t->entry[middle].id < id)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return (struct stores_footprint){0};
+}
+
+static struct stores_footprint in_replicas(const struct stores *s, struct str tenant)
+{
+    return stores_footprint_find(atomic_load_explicit(&s->footprints.table, memory_order_acquire),
+                                 stores_footprint_id(tenant));
+}
+
+struct stores_footprint stores_footprint_get(const struct stores_client *c, struct str tenant)
+{
+    const struct stores *s = c->stores;
+    struct stores_footprint f = in_replicas(s, tenant);
+    f.memory_bytes += dist_index_tenant_size(s->index, tenant) * ROUTE_BYTES +
+                      dist_index_tenant_extra_bytes(s->index, tenant);
+    return f;
+}
+
+static bool exceeds_room(const struct stores_client *c, struct str tenant, uint64_t room)
+{
+    return room != UINT64_MAX &&
+           stores_footprint_get(c, tenant).memory_bytes / MEMORY_FACTOR >= room;
+}
+
+bool stores_footprint_lacks_memory(const struct stores_client *c, struct str tenant)
+{
+    return exceeds_room(
+        c, tenant, atomic_load_explicit(&c->stores->footprints.memory_room, memory_order_relaxed));
+}
+
+bool stores_footprint_lacks_local_memory(const struct stores_client *c, struct str tenant)
+{
+    return exceeds_room(c, tenant, c->stores->footprints.own_memory_room);
+}
+
+struct inbox_limits stores_footprint_limits(const struct stores_client *c, struct str tenant,
+                                            const struct stores_queue_limits *of_tenant)
+{
+    const struct stores *s = c->stores;
+    struct inbox_limits limits = {
+        .count_max = of_tenant->count_max,
+        .byte_max = of_tenant->byte_max,
+        .disk_max = atomic_load_explicit(&s->disk_max, memory_order_relaxed),
+        .disk_free = atomic_load_explicit(&s->disk_free, memory_order_relaxed),
+        .is_rejecting = of_tenant->is_rejecting || s->disk.is_short,
+        .ignores_kept = stores_can(c, FORMAT_CAN_QUEUE_ROOM),
+        .takes_warnings = stores_can(c, FORMAT_CAN_WAITING_QUEUES),
+    };
+    if (!stores_can(c, FORMAT_CAN_TENANT_SHARES))
+        return limits;
+
+    struct stores_footprint f = in_replicas(s, tenant);
+    limits.share = (struct inbox_tenant_share){.is_enforced = true,
+                                               .disk_bytes = f.disk_bytes,
+                                               .group_bytes = f.group_bytes,
+                                               .disk_bytes_max = of_tenant->stored_bytes_max};
+    return limits;
+}

@@ -1,0 +1,35 @@
+/* Tables of what the tenants store.  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include <stdatomic.h>
+
+#include "inbox/inbox.h"
+#include "stores/footprint.h"
+
+struct stores_footprint_entry {
+    uint64_t id; /* stores_footprint_id */
+    struct stores_footprint value;
+};
+
+/* Ordered by id. A table never changes after its loop has published it, so all loops read it in place. */
+struct stores_footprint_table {
+    size_t count;
+    struct stores_footprint_entry entry[];
+};
+
+/* The part of struct stores. Loop 0 writes it. */
+struct stores_footprints {
+    struct stores_footprint_table *_Atomic table; /* of all live nodes; NULL: empty */
+    /* The least memory that a live node has left for stored state; UINT64_MAX: plenty. */
+    _Atomic uint64_t memory_room;
+    uint64_t own_memory_room;
+    struct stores_footprint_table *announced;
+};
+
+uint64_t stores_footprint_id(struct str tenant);
+/* All zero if the table is NULL or lacks the id. */
+struct stores_footprint stores_footprint_find(const struct stores_footprint_table *t, uint64_t id);
+
+/* The limits for an insert into queues of this tenant, or a question about them. */
+struct inbox_limits stores_footprint_limits(const struct stores_client *c, struct str tenant,
+                                            const struct stores_queue_limits *of_tenant);

@@ -1,0 +1,21 @@
+/* What each tenant stores on disk and in memory, and whether it may add to the latter.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * Threads: any loop. The numbers are up to a second old. */
+#pragma once
+
+#include "stores/stores.h"
+
+/* Each number is that of the live node on which the tenant has most. */
+struct stores_footprint {
+    uint64_t disk_bytes, group_bytes; /* as in struct inbox_footprint */
+    uint64_t memory_bytes; /* an estimate for sessions, subscriptions and retained topics */
+};
+struct stores_footprint stores_footprint_get(const struct stores_client *c, struct str tenant);
+
+/* Tells whether the tenant must not add a session, subscription or retained topic, because a live node is
+ * near the end of its memory. */
+bool stores_footprint_lacks_memory(const struct stores_client *c, struct str tenant);
+
+/* Tells whether this node is the reason for that. Loop 0. */
+bool stores_footprint_lacks_local_memory(const struct stores_client *c, struct str tenant);
