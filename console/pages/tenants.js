@@ -214,6 +214,7 @@ function showOne(root, id, context)
             facts([
                 limit('Retained messages', t.retained, l.maxRetained),
                 limit('Size of these', t.retainedBytes, l.maxRetainedBytes, bytes),
+                limit('Queues on disk', t.storedBytes ?? 0, l.maxStoredBytes, bytes),
             ]),
             el('h3', null, 'On each node'),
             facts(

@@ -52,7 +52,8 @@ struct broker_tenant_limits {
     uint64_t connect_per_sec_max;
     struct broker_inbound_max in;
     uint64_t memory_max;
-    uint64_t queue_bytes_max; /* of one session; 0: clean sessions use the limit of the listener */
+    uint64_t queue_bytes_max;  /* of one session; 0: clean sessions use the limit of the listener */
+    uint64_t stored_bytes_max; /* of all stored queues */
     /* of the whole cluster (quota.c) */
     uint64_t session_max, subscription_max, retained_max, retained_bytes_max;
 };

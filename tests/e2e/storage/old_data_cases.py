@@ -129,6 +129,24 @@ def test_old_data_of_connectors_and_named_queues_reach_format_5(w):
     assert api_get(ports[1], "/connector", name="hook")["queue"]["queued"] == 20
 
 
+def test_old_data_of_queues_count_for_their_tenant_in_format_7(w):
+    nodes, ports = old_cluster(w, commit=PREVIOUS)
+    subscribed(nodes[0], "a", 1, "away", **PERSISTENT).disconnect(wait=True)
+    bodies = [body.ljust(10000) for body in numbers(20)]
+    change = "tenant", "set", "default", "maxStoredBytes=100000", "RejectWhenQueuesFull=true"
+    restart_with(nodes[0], w.args.broker)
+    assert set(publish_all(connected(nodes[0]), "a", bodies)) == {0}
+    assert "this needs all nodes upgraded" in ctl(w, nodes[0], *change)[2] and format_on_disk(nodes[0]) == 6
+
+    for n in nodes[1:]:
+        restart_with(n, w.args.broker)
+    wait_switched(nodes, ports)
+    checked_output(ctl(w, nodes[0], *change))
+    retry(lambda: assert_equal(connected(nodes[1]).publish("a", "more", 1), 0x97))
+    away = resume(nodes[2], "away")
+    assert [away.message()[1] for _ in bodies] == bodies
+
+
 def test_old_data_of_a_cluster_of_the_first_release(w):
     nodes = w.cluster(3, prepare=lambda n: install(n, release(FIRST)))
     ports = [with_api(n) for n in nodes]

@@ -5,10 +5,12 @@
 
 #include "broker/core/conn_priv.h"
 
-/* Calls done when it is known whether the tenant may store a session for this client. It always may if
- * the client has one already, and if the store does not answer. The caller holds c. */
-void broker_quota_check_session(struct broker_conn *c, struct str client_id,
-                                void (*done)(struct broker_conn *c, bool is_admitted));
+/* Tells whether a session that is stored needs broker_quota_check_session. */
+bool broker_quota_limits_session(const struct broker_conn *c, const struct session_attach *a);
+/* Calls done when it is known whether the tenant may store a session for this client; refusal is NULL
+ * then. It may if the client has one already, and if the store does not answer. The caller holds c. */
+void broker_quota_check_session(struct broker_conn *c, const struct session_attach *a,
+                                void (*done)(struct broker_conn *c, const char *refusal));
 
 /* Whether the tenant may have this subscription of c. added: number of new ones that were admitted in
  * the same packet; the function counts this one. */

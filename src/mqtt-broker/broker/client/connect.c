@@ -387,14 +387,14 @@ static void claim_client_id(struct broker_conn *c)
                     c->client.connecting->was_closed, connect_claimed, c);
 }
 
-static void quota_check_done(struct broker_conn *c, bool is_admitted)
+static void quota_check_done(struct broker_conn *c, const char *refusal)
 {
     if (broker_conn_has_ended(c)) {
         /* the client has left in the meantime */
-    } else if (is_admitted) {
+    } else if (refusal == NULL) {
         claim_client_id(c);
     } else {
-        c->client.connecting->auth.out_why = "the tenant has maxSessions";
+        c->client.connecting->auth.out_why = refusal;
         broker_login_refuse(c, SESSION_END_OUT_OF_TENANT_RESOURCE, CODEC_MQTT_RC_QUOTA_EXCEEDED);
     }
     broker_conn_unref(c);
@@ -402,12 +402,13 @@ static void quota_check_done(struct broker_conn *c, bool is_admitted)
 
 static void quota_check(struct broker_conn *c)
 {
-    if (c->tenant->limits.session_max == 0 || !needs_inbox(c)) {
+    const struct session_attach *a = &c->client.connecting->attach;
+    if (!broker_quota_limits_session(c, a) || !needs_inbox(c)) {
         claim_client_id(c);
         return;
     }
     broker_conn_ref(c);
-    broker_quota_check_session(c, c->client.connecting->attach.client_id, quota_check_done);
+    broker_quota_check_session(c, a, quota_check_done);
 }
 
 static void on_binding_checked(struct broker_conn *c, enum outcome outcome)

@@ -8,7 +8,8 @@
 
 static void tenants_begin(struct ctl_table *t)
 {
-    ctl_table_begin(t, "TENANT|DEFINED IN|CLIENTS|STORED SESSIONS|RETAINED|MEMORY|DROPPED");
+    ctl_table_begin(
+        t, "TENANT|DEFINED IN|CLIENTS|STORED SESSIONS|RETAINED|MEMORY|DROPPED|STORED BYTES");
 }
 
 static void put_tenant(struct ctl_table *t, const struct codec_json *j)
@@ -24,6 +25,8 @@ static void put_tenant(struct ctl_table *t, const struct codec_json *j)
     ctl_table_printf(t, "%llu", number_of(j, "retained"));
     ctl_table_put(t, ctl_format_size(number_of(j, "memoryBytes"), text));
     ctl_table_printf(t, "%llu", number_of(j, "dropped"));
+    ctl_table_put(t, GET(j, "storedBytes") ? ctl_format_size(number_of(j, "storedBytes"), text)
+                                           : STR("-"));
 }
 
 void ctl_show_tenants(const struct codec_json *j, struct buf *out)

@@ -22,6 +22,8 @@ static void put_value(struct ctl_table *t, const struct codec_json *row)
     char text[24];
     if (GET(row, "memoryBytes"))
         ctl_table_put(t, ctl_format_size(number_of(row, "memoryBytes"), text));
+    else if (GET(row, "storedBytes"))
+        ctl_table_put(t, ctl_format_size(number_of(row, "storedBytes"), text));
     else if (GET(row, "loopPercent"))
         put_rate(t, row, "loopPercent");
     else if (GET(row, "waitingPercent"))
@@ -109,6 +111,8 @@ void ctl_show_top(const struct codec_json *j, struct buf *out)
     show_rates(j, "busiest", "clientId", "BUSIEST CLIENT|TENANT|LOOP %|NODE", out);
     show_rates(j, "largest", "clientId", "LARGEST CLIENT|TENANT|MEMORY|NODE", out);
     show_rates(j, "largestTenants", NULL, "LARGEST TENANT|MEMORY", out);
+    show_rates(j, "queuesOnDisk", "clientId", "LARGEST QUEUE|TENANT|DISK", out);
+    show_rates(j, "tenantsOnDisk", NULL, "LARGEST TENANT|DISK", out);
     show_slowest(GET(j, "slowest"), out);
     show_rates(j, "slowed", "clientId", "SLOWED PUBLISHER|TENANT|WAITING %|NODE", out);
     if (GET(j, "saturation")) {

@@ -10,6 +10,7 @@
 #include "broker/broker.h"
 #include "stores/accounts.h"
 #include "stores/contents.h"
+#include "stores/footprint.h"
 
 /* The counters of a tenant, in the order of the answer. */
 enum counter {
@@ -200,6 +201,7 @@ static void put_limits_and_settings(const struct api *api, const struct broker_t
     api_put_number(b, "maxInMsgsPerSec", t->limits.in.msgs_per_sec);
     api_put_number(b, "maxMemory", t->limits.memory_max);
     api_put_number(b, "maxQueueBytes", t->limits.queue_bytes_max);
+    api_put_number(b, "maxStoredBytes", t->limits.stored_bytes_max);
     api_put_number(b, "maxSessions", t->limits.session_max);
     api_put_number(b, "maxSubscriptions", t->limits.subscription_max);
     api_put_number(b, "maxRetained", t->limits.retained_max);
@@ -231,6 +233,8 @@ static void put_row(const struct cluster_totals *totals, const struct row *r, st
         api_put_number(b, counter_name[i], r->value[i]);
     if (!api)
         return;
+    api_put_number(b, "storedBytes",
+                   stores_footprint_get(api_stores_client(api), r->name.view).disk_bytes);
     api_put_bool(b, "inFile", api->conf.tenant_host->is_in_file(api->conf.arg, r->name.view));
     api_put_bool(b, "inCluster",
                  accounts_index_find(stores_accounts(api->conf.stores), ACCOUNTS_TENANT,

@@ -225,6 +225,7 @@ static bool require_known_keys(struct api_request *req, const struct codec_json 
         {"CopyPerSubscription", FORMAT_CAN_SUBSCRIPTION_COPIES},
         {"SessionBoundToUser", FORMAT_CAN_BOUND_SESSIONS},
         {"SessionPerUser", FORMAT_CAN_BIFROMQ_NAMES},
+        {"maxStoredBytes", FORMAT_CAN_TENANT_SHARES},
     };
     for (size_t i = 0; i < countof(later); i++)
         if (codec_json_get(patch, later[i].key) && !api_require_upgraded(req, later[i].need))

@@ -7,10 +7,12 @@
 #include "api/core/core_priv.h"
 #include "base/mem.h"
 #include "broker/broker.h"
+#include "broker/quota.h"
 #include "broker/tenant.h"
 #include "codec/json_schema.h"
 #include "directory/directory.h"
 #include "stores/contents.h"
+#include "stores/footprint.h"
 
 /* Above the IDs of real connections (broker/client/connect.c). */
 #define CONN_ID_FIRST ((uint64_t)1 << 55)
@@ -155,6 +157,9 @@ static void owner_found(void *arg, enum outcome outcome, const struct directory_
 static void session_found(void *arg, enum outcome outcome, const struct stores_session_info *s)
 {
     struct offline_subscribe *op = arg;
+    if (outcome == OUTCOME_E_NO_SESSION &&
+        stores_footprint_lacks_memory(op->stores, op->tenant.view))
+        outcome = OUTCOME_E_LIMIT;
     if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SESSION) {
         op->outcome = outcome;
         subscribe_end(op);
@@ -192,6 +197,24 @@ static bool require_valid_subs(struct api_request *req, const struct offline_sub
     return true;
 }
 
+static bool require_memory(struct api_request *req, const struct offline_subscribe *op,
+                           struct str client)
+{
+    const struct codec_json *j;
+    struct str filter;
+    uint64_t extra_bytes = 0;
+    for (void *at = NULL; codec_json_next(op->filters, &at, &filter, &j);) {
+        struct stores_sub sub;
+        must(parse_sub(op, filter, j, &sub)); /* require_valid_subs has checked it */
+        if (!broker_quota_admit_for_absent(req->api->conf.broker, op->broker_tenant, client,
+                                           &sub.filter, &extra_bytes)) {
+            api_reply_outcome(req, OUTCOME_E_LIMIT);
+            return false;
+        }
+    }
+    return true;
+}
+
 /* Adds the subscriptions in the body to the persistent session of a client that is not
  * connected. */
 void api_inbox_sub(struct api_request *req)
@@ -211,7 +234,7 @@ void api_inbox_sub(struct api_request *req)
     op->conn_id = CONN_ID_FIRST | (req->id & (CONN_ID_FIRST - 1));
     op->expiry_sec = session_settings_default_expiry_sec(&t->loop[0].settings->value);
     op->filters = api_body_parse(req, CODEC_JSON_OBJECT);
-    if (!op->filters || !require_valid_subs(req, op)) {
+    if (!op->filters || !require_valid_subs(req, op) || !require_memory(req, op, client)) {
         codec_json_free(op->filters);
         mem_free(op);
         return;

@@ -1,14 +1,16 @@
-/* Warns before the queues have used up their disk budget, and names the largest ones.
+/* Warns before the queues have used up their disk budget or the limit of their tenant, and names the
+ * largest ones.
  * SPDX-License-Identifier: Apache-2.0
  *
- * The nodes first tell which tenants store most.  The stores then list the queues of these. */
+ * The stores know which tenants store most, and then list the queues of these. */
 #include <stdio.h>
 
 #include "api/health/health_priv.h"
 #include "api/messages/messages_priv.h"
-#include "api/peer/peer_priv.h"
 #include "base/mem.h"
+#include "broker/broker.h"
 #include "stores/contents.h"
+#include "stores/footprint.h"
 
 #define GET(j, key) codec_json_get(j, key)
 #define WARNING_PERCENT 50u
@@ -17,6 +19,8 @@
 #define LIMIT_DIVISOR 16u      /* a single queue stops just after this part of the budget is left */
 #define FULL_BYTES (32u << 20) /* with less free space, the engine writes no rows */
 #define NAMED_MAX 5u
+#define TENANT_WARNING_PERCENT 75u
+#define ARGUMENT_LEN_MAX 128u
 
 /* ---- how urgent it is ---- */
 
@@ -94,12 +98,22 @@ static void ranking_deinit(struct ranking *r)
         buf_deinit(&r->entry[i].name);
 }
 
-struct search {
-    struct api_request *request;
-    struct api_disk_node node;
+/* What the search has found for one alarm. */
+struct findings {
     struct ranking tenants, queues; /* the names of queues are ready for the text */
     size_t tenant_at;               /* the one whose queues are being listed */
     struct stores_absent absent;    /* of the listed tenants */
+    struct buf command;             /* that frees most of the largest tenant */
+};
+
+struct search {
+    struct api_request *request;
+    struct api_disk_node node;
+    struct findings found;
+    /* The tenants near their own limit. Their alarms follow that of the budget. */
+    struct ranking limited;
+    size_t limited_count;           /* of those whose search has begun */
+    struct stores_disk_usage usage; /* of the last of them */
     struct alarm_list *alarms;
     void (*done)(void *arg);
     void *arg;
@@ -131,119 +145,269 @@ static void put_state(struct buf *b, const struct api_disk_node *node)
     }
 }
 
-static const char *remedy_of(const struct api_disk_node *node)
+/* Operators paste the command into a shell, and a client chooses its name. */
+static void put_argument(struct buf *b, struct str name)
 {
-    if (node->is_full && node->usage.used_bytes > node->usage.max_bytes)
-        return "restart this node: it then uses its file RESERVE to shrink the queues. If the disk "
-               "stays full, enlarge it";
-    if (node->is_full)
-        return "free space under data_dir first: on a full disk, no message can be deleted";
-    return "let these clients read their messages, drop them (bilrostctl queue purge "
-           "NAME, bilrostctl session expire TIME), or raise queue_disk_max and reload";
+    bool is_safe = name.n <= ARGUMENT_LEN_MAX;
+    for (size_t i = 0; is_safe && i < name.n; i++)
+        is_safe = name.p[i] >= ' ' && name.p[i] <= '~' && name.p[i] != '\'' && name.p[i] != '\\';
+
+    if (is_safe && !str_has_prefix(name, STR("-")))
+        buf_printf(b, "'%.*s'", STR_ARG(name));
+    else
+        buf_put_str(b, STR("NAME"));
 }
 
-static void search_end(struct search *s)
+static void command_set(struct findings *f, const char *verb, struct str name)
 {
-    struct buf what = {0};
+    f->command.n = 0;
+    buf_printf(&f->command, "bilrostctl --tenant %.*s %s ",
+               STR_ARG(buf_str(&f->tenants.entry[0].name)), verb);
+    put_argument(&f->command, name);
+}
+
+static void put_remedy(struct buf *b, const struct findings *f, const char *raise)
+{
+    struct str command = buf_str(&f->command);
+    if (command.n == 0)
+        command = STR("bilrostctl queue purge NAME");
+    buf_printf(b,
+               "let these clients read their messages, drop them (%.*s; for many absent clients: "
+               "session expire TIME), or raise %s",
+               STR_ARG(command), raise);
+}
+
+static void put_node_remedy(struct buf *b, const struct search *s)
+{
+    const struct api_disk_node *node = &s->node;
+    if (node->is_full && node->usage.used_bytes > node->usage.max_bytes)
+        buf_put_str(b, STR("restart this node: it then uses its file RESERVE to shrink the queues. "
+                           "If the disk "
+                           "stays full, enlarge it"));
+    else if (node->is_full)
+        buf_put_str(
+            b, STR("free space under data_dir first: on a full disk, no message can be deleted"));
+    else
+        put_remedy(b, &s->found, "queue_disk_max and reload");
+}
+
+static void put_ranking(struct buf *b, const char *title, const struct ranking *r)
+{
+    for (size_t i = 0; i < NAMED_MAX && r->entry[i].bytes > 0; i++) {
+        buf_printf(b, "%s%.*s (", i == 0 ? title : ", ", STR_ARG(buf_str(&r->entry[i].name)));
+        put_size(b, r->entry[i].bytes);
+        buf_put_u8(b, ')');
+    }
+}
+
+static void put_queues(struct buf *b, const struct findings *f)
+{
+    put_ranking(b, "; largest queues: ", &f->queues);
+    if (f->absent.bytes > 0) {
+        buf_printf(b, "; %llu clients that are absent for more than a day have ",
+                   (unsigned long long)f->absent.sessions);
+        put_size(b, f->absent.bytes);
+    }
+}
+
+static void budget_alarm_raise(const struct search *s)
+{
+    struct buf what = {0}, remedy = {0};
     put_state(&what, &s->node);
-    for (size_t i = 0; i < NAMED_MAX && s->queues.entry[i].bytes > 0; i++) {
-        buf_put_str(&what, i == 0 ? STR("; largest queues: ") : STR(", "));
-        buf_printf(&what, "%.*s (", STR_ARG(buf_str(&s->queues.entry[i].name)));
-        put_size(&what, s->queues.entry[i].bytes);
-        buf_put_u8(&what, ')');
-    }
-    if (s->absent.bytes > 0) {
-        buf_printf(&what, "; %llu clients that are absent for more than a day have ",
-                   (unsigned long long)s->absent.sessions);
-        put_size(&what, s->absent.bytes);
-    }
+    put_queues(&what, &s->found);
+    put_ranking(&what, "; largest tenants: ", &s->found.tenants);
+    put_node_remedy(&remedy, s);
 
     struct alarm_values v = {.node = str_of(s->node.id),
                              .count = percent_used(&s->node.usage),
                              .detail = buf_str(&what),
-                             .advice = str_of(remedy_of(&s->node))};
+                             .advice = buf_str(&remedy)};
     enum alarm_kind kind =
         bytes_until_limit(&s->node.usage) == 0 ? ALARM_DISK_BUDGET_USED : ALARM_DISK_BUDGET_FILLING;
     alarm_raise(s->alarms, kind, &v)->key =
         kind; /* nodes with equal disks take turns as the fullest */
-    s->done(s->arg);
     buf_deinit(&what);
-    ranking_deinit(&s->tenants);
-    ranking_deinit(&s->queues);
-    mem_free(s);
+    buf_deinit(&remedy);
+}
+
+static void tenant_alarm_raise(const struct search *s)
+{
+    struct buf what = {0}, remedy = {0};
+    buf_put_u8(&what, '(');
+    put_size(&what, s->usage.max_bytes);
+    buf_put_u8(&what, ')');
+    put_queues(&what, &s->found);
+    put_remedy(&remedy, &s->found, "maxStoredBytes");
+
+    struct alarm_values v = {.name = buf_str(&s->found.tenants.entry[0].name),
+                             .count = percent_used(&s->usage),
+                             .detail = buf_str(&what),
+                             .advice = buf_str(&remedy)};
+    (void)alarm_raise(s->alarms, ALARM_TENANT_DISK_SHORT, &v);
+    buf_deinit(&what);
+    buf_deinit(&remedy);
 }
 
 /* ---- the search ---- */
 
-static void list_next_tenant(void *arg);
+static void list_next_tenant(struct search *s);
+
+static struct stores_disk_usage tenant_usage(const struct api *api, const struct broker_tenant *t)
+{
+    struct stores_footprint f = stores_footprint_get(api_stores_client(api), t->name.view);
+    return (struct stores_disk_usage){.max_bytes = t->limits.stored_bytes_max,
+                                      .used_bytes = f.disk_bytes};
+}
+
+/* Begins the search for the next tenant near its limit, or ends the request. */
+static void search_next(struct search *s)
+{
+    const struct api *api = s->request->api;
+    ranking_deinit(&s->found.tenants);
+    ranking_deinit(&s->found.queues);
+    buf_deinit(&s->found.command);
+    s->found = (struct findings){0};
+
+    if (!api || s->limited_count == NAMED_MAX || s->limited.entry[s->limited_count].bytes == 0) {
+        s->done(s->arg);
+        ranking_deinit(&s->limited);
+        mem_free(s);
+        return;
+    }
+
+    /* The broker keeps even a removed tenant. */
+    const struct entry *next = &s->limited.entry[s->limited_count++];
+    s->usage = tenant_usage(api, broker_tenant_find(api->conf.broker, buf_str(&next->name)));
+    ranking_add(&s->found.tenants, buf_str(&next->name), next->bytes);
+    list_next_tenant(s);
+}
+
+static void search_end(struct search *s)
+{
+    if (s->limited_count == 0)
+        budget_alarm_raise(s);
+    else
+        tenant_alarm_raise(s);
+    search_next(s);
+}
 
 static void on_absent(void *arg, enum outcome outcome, const struct stores_absent *sum)
 {
     struct search *s = arg;
     if (outcome == OUTCOME_OK) {
-        s->absent.sessions += sum->sessions;
-        s->absent.bytes += sum->bytes;
+        s->found.absent.sessions += sum->sessions;
+        s->found.absent.bytes += sum->bytes;
     }
+    s->found.tenant_at++;
     list_next_tenant(s);
+}
+
+static struct str listed_tenant(const struct search *s)
+{
+    return buf_str(&s->found.tenants.entry[s->found.tenant_at].name);
+}
+
+static void count_absent(struct search *s)
+{
+    if (s->request->api)
+        stores_count_absent(api_stores_client(s->request->api), listed_tenant(s),
+                            API_LONG_ABSENT_SEC, on_absent, s);
+    else
+        search_end(s);
+}
+
+/* A session may keep thousands of groups alive. A purge would empty only one of them. */
+static void on_members(void *arg, const struct stores_session_page *page)
+{
+    struct search *s = arg;
+    if (page->outcome == OUTCOME_OK && page->count == 1)
+        command_set(&s->found, "session delete", page->session[0].client);
+    count_absent(s);
+}
+
+/* Tells whether this is one of many shared subscriptions, which have most of the tenant together. */
+static bool is_one_of_many_groups(const struct search *s, const struct stores_session_info *queue)
+{
+    struct stores_footprint f =
+        stores_footprint_get(api_stores_client(s->request->api), listed_tenant(s));
+    bool is_shared_subscription = queue->is_group && queue->named.definition.n == 0;
+    return is_shared_subscription && f.group_bytes > f.disk_bytes / 2 &&
+           stores_queue_size(queue) < f.group_bytes / NAMED_MAX;
 }
 
 static void on_queues(void *arg, const struct stores_session_page *page)
 {
     struct search *s = arg;
-    struct str tenant = buf_str(&s->tenants.entry[s->tenant_at++].name);
     struct buf name = {0};
     for (size_t i = 0; i < page->count; i++) {
         name.n = 0;
-        alarm_put_client_name(&name, tenant, stores_queue_name(&page->session[i]));
-        ranking_add(&s->queues, buf_str(&name), page->session[i].bytes);
+        alarm_put_client_name(&name, listed_tenant(s), stores_queue_name(&page->session[i]));
+        ranking_add(&s->found.queues, buf_str(&name), stores_queue_size(&page->session[i]));
     }
     buf_deinit(&name);
-    if (page->outcome == OUTCOME_OK && s->request->api)
-        stores_count_absent(api_stores_client(s->request->api), tenant, API_LONG_ABSENT_SEC,
-                            on_absent, s);
-    else
+
+    if (page->outcome != OUTCOME_OK || !s->request->api) {
         search_end(s); /* the other tenants would wait as long */
+        return;
+    }
+    if (s->found.tenant_at > 0 || page->count == 0) {
+        count_absent(s);
+        return;
+    }
+
+    const struct stores_session_info *largest = &page->session[0];
+    command_set(&s->found, largest->is_group ? "queue purge" : "queue purge --client",
+                stores_queue_name(largest));
+    struct stores_session_query members = {.tenant = listed_tenant(s),
+                                           .filter = stores_queue_name(largest),
+                                           .count_max = 2,
+                                           .omits_filters = true};
+    if (is_one_of_many_groups(s, largest))
+        stores_list_sessions(api_stores_client(s->request->api), &members, on_members, s);
+    else
+        count_absent(s);
 }
 
-static void list_next_tenant(void *arg)
+static void list_next_tenant(struct search *s)
 {
-    struct search *s = arg;
-    if (!s->request->api || s->tenant_at == NAMED_MAX ||
-        s->tenants.entry[s->tenant_at].bytes == 0) {
+    const struct findings *f = &s->found;
+    if (!s->request->api || f->tenant_at == NAMED_MAX ||
+        f->tenants.entry[f->tenant_at].bytes == 0) {
         search_end(s);
         return;
     }
-    /* The stores rank by the number of messages, so the page is as long as possible. */
-    struct stores_session_query q = {.tenant = buf_str(&s->tenants.entry[s->tenant_at].name),
+
+    /* Leaders of older versions rank by the number of messages, so the page is as long as possible. */
+    struct stores_session_query q = {.tenant = listed_tenant(s),
                                      .count_max = STORES_SESSION_PAGE_MAX,
                                      .is_ranked = true,
+                                     .is_by_size = true,
                                      .omits_filters = true};
     stores_list_sessions(api_stores_client(s->request->api), &q, on_queues, s);
-}
-
-/* Each node reports the bytes in the ranges that it leads. */
-static void on_tenants(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
-{
-    struct search *s = arg;
-    struct codec_json *j = answer ? api_json_parse(answer->text) : NULL;
-    const struct codec_json *totals;
-    struct str name;
-    (void)node;
-    for (void *at = NULL; j && codec_json_next(j, &at, &name, &totals);)
-        ranking_add(&s->tenants, name, codec_json_u64(GET(totals, "sessionBytes")));
-    codec_json_free(j);
 }
 
 void api_disk_alarm_read(struct api_request *req, const struct api_disk_node *worst,
                          struct alarm_list *alarms, void (*done)(void *arg), void *arg)
 {
-    if (!worst->id[0] || !req->api) {
+    if (!req->api) {
         done(arg);
         return;
     }
     struct search *s = mem_new(sizeof *s);
     *s =
         (struct search){.request = req, .node = *worst, .alarms = alarms, .done = done, .arg = arg};
-    api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_TENANTS}, on_tenants,
-                      list_next_tenant, s);
+
+    const struct broker_tenant *t;
+    for (size_t i = 0; (t = broker_tenant_at(req->api->conf.broker, i)) != NULL; i++) {
+        struct stores_disk_usage u = tenant_usage(req->api, t);
+        ranking_add(&s->found.tenants, t->name.view, u.used_bytes);
+        if (u.max_bytes > 0 && percent_used(&u) >= TENANT_WARNING_PERCENT &&
+            !broker_tenant_is_removed(t))
+            ranking_add(&s->limited, t->name.view, u.used_bytes);
+    }
+
+    if (worst->id[0])
+        list_next_tenant(s);
+    else
+        search_next(s);
 }

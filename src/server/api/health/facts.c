@@ -107,6 +107,7 @@ void api_own_alarms(const struct api *api, struct alarm_list *out)
     uuid_format(&api->conf.node, id);
     out->node = str_of(id);
     api->conf.alarms(api->conf.arg, out);
+    api_stored_state_alarm(api, str_of(id), out);
     out->node = STR("");
     stores_survey_alarms(api->conf.stores, out);
 }

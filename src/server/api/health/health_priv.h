@@ -146,5 +146,7 @@ void api_put_scrub(const struct api *api, bool should_begin, struct buf *b);
 
 /* memory_user.c: the fact memoryUsers of this node, and the alarms from the facts of any node. */
 void api_put_memory_users(const struct api *api, struct buf *b);
+/* Raises an alarm if the memory of this node stops the stored state of a tenant. */
+void api_stored_state_alarm(const struct api *api, struct str node, struct alarm_list *alarms);
 void api_memory_user_alarms(struct alarm_list *alarms, const struct codec_json *facts,
                             struct str node);

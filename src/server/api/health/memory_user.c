@@ -3,8 +3,10 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "api/health/health_priv.h"
 #include "base/escape.h"
+#include "broker/broker.h"
 #include "broker/shortage.h"
 #include "codec/json.h"
+#include "stores/footprint.h"
 
 #define GET(j, key) codec_json_get(j, key)
 #define USERS_MAX 16u
@@ -112,4 +114,26 @@ void api_memory_user_alarms(struct alarm_list *alarms, const struct codec_json *
     process_alarm(alarms, facts, codec_json_at(users, 0), node);
     for (size_t i = 0; i < codec_json_count(users); i++)
         tenant_alarms(alarms, codec_json_at(users, i), node);
+}
+
+void api_stored_state_alarm(const struct api *api, struct str node, struct alarm_list *alarms)
+{
+    const struct broker_tenant *t, *largest = NULL;
+    uint64_t largest_bytes = 0;
+    for (size_t i = 0; (t = broker_tenant_at(api->conf.broker, i)) != NULL; i++) {
+        if (!stores_footprint_lacks_local_memory(api_stores_client(api), t->name.view))
+            continue;
+
+        uint64_t bytes = stores_footprint_get(api_stores_client(api), t->name.view).memory_bytes;
+        if (largest == NULL || bytes > largest_bytes) {
+            largest = t;
+            largest_bytes = bytes;
+        }
+    }
+    if (largest == NULL)
+        return;
+
+    struct alarm_values v = {
+        .node = node, .name = largest->name.view, .count = largest_bytes >> 20};
+    (void)alarm_raise(alarms, ALARM_STORED_STATE_REFUSED, &v);
 }

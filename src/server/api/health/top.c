@@ -12,12 +12,18 @@
 #include "broker/top.h"
 #include "codec/json.h"
 #include "stores/contents.h"
+#include "stores/footprint.h"
 
 #define GET(j, key) codec_json_get(j, key)
 #define ROWS_MAX 100u
 #define ROWS_DEFAULT 10u
 #define SLOWEST BROKER_TOP_KINDS
 #define TENANTS (SLOWEST + 1)
+#define STORING_TENANTS (SLOWEST + 2)
+#define STORED_QUEUES (SLOWEST + 3)
+/* A ranking of queues is a pass over all sessions of their tenant, so only the largest tenants get one. */
+#define SEARCHED_TENANTS_MAX 3u
+#define SEARCHED_BYTES_MIN (1u << 20)
 
 /* The JSON keys of each ranking: of its list, of the name of a row if it has one, and of the value to
  * rank by. */
@@ -32,6 +38,8 @@ static const struct list_kind {
     [BROKER_TOP_MEMORY] = {"largest", "clientId", "memoryBytes"},
     [SLOWEST] = {"slowest", "clientId", "queued"},
     [TENANTS] = {"largestTenants", NULL, "memoryBytes"},
+    [STORING_TENANTS] = {"tenantsOnDisk", NULL, "storedBytes"},
+    [STORED_QUEUES] = {"queuesOnDisk", "clientId", "storedBytes"},
 };
 #define KIND_COUNT countof(kinds)
 
@@ -127,8 +135,17 @@ struct top {
         unanswered; /* elements of JSON arrays: rates by node; nodes that did not answer */
     struct row *row[KIND_COUNT];
     size_t count[KIND_COUNT], cap[KIND_COUNT];
-    size_t pending_count; /* rows whose age is being read */
+    size_t pending_count; /* questions to the stores */
 };
+
+static struct row *row_append(struct top *t, size_t kind, struct str tenant, struct str name,
+                              double value)
+{
+    t->row[kind] = mem_grow(t->row[kind], &t->cap[kind], t->count[kind] + 1, sizeof(struct row));
+    struct row *r = &t->row[kind][t->count[kind]++];
+    *r = (struct row){.tenant = str_dup(tenant), .name = str_dup(name), .value = value, .top = t};
+    return r;
+}
 
 /* Adds a row from one node to a ranking; rows with the same tenant and name are added up. */
 static void row_add(struct top *t, size_t kind, const struct codec_json *j, const struct uuid *node)
@@ -143,9 +160,10 @@ static void row_add(struct top *t, size_t kind, const struct codec_json *j, cons
             return;
         }
     }
-    t->row[kind] = mem_grow(t->row[kind], &t->cap[kind], t->count[kind] + 1, sizeof(struct row));
-    t->row[kind][t->count[kind]++] = (struct row){
-        str_dup(tenant), str_dup(name), value, codec_json_u64(GET(j, "ageSeconds")), *node, t};
+
+    struct row *added = row_append(t, kind, tenant, name, value);
+    added->age_sec = codec_json_u64(GET(j, "ageSeconds"));
+    added->node = *node;
 }
 
 static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
@@ -176,6 +194,12 @@ static int compare_highest_first(const void *a, const void *b)
     return x->value < y->value ? 1 : x->value > y->value ? -1 : str_cmp(x->name.view, y->name.view);
 }
 
+static void rows_sort(struct top *t, size_t kind)
+{
+    if (t->count[kind] > 1)
+        qsort(t->row[kind], t->count[kind], sizeof(struct row), compare_highest_first);
+}
+
 /* Writes the first `limit` rows of a ranking. */
 static void put_rows(struct top *t, size_t kind, struct buf *b)
 {
@@ -187,14 +211,14 @@ static void put_rows(struct top *t, size_t kind, struct buf *b)
         if (kinds[kind].name)
             api_put_text(b, kinds[kind].name, r->name.view);
 
-        if (kind == SLOWEST || kind == BROKER_TOP_MEMORY || kind == TENANTS)
+        if (kind >= SLOWEST || kind == BROKER_TOP_MEMORY)
             api_put_number(b, kinds[kind].value, (uint64_t)r->value);
         else
             put_rate(b, kinds[kind].value, r->value);
 
         if (kind == SLOWEST)
             api_put_number(b, "ageSeconds", r->age_sec);
-        if (kind != BROKER_TOP_TOPICS && kind != BROKER_TOP_LISTENERS && kind != TENANTS)
+        if (kind != BROKER_TOP_TOPICS && kind != BROKER_TOP_LISTENERS && kind < TENANTS)
             api_put_uuid(b, "node", &r->node);
         buf_put_u8(b, '}');
     }
@@ -204,6 +228,7 @@ static void put_rows(struct top *t, size_t kind, struct buf *b)
 static void top_end(struct top *t)
 {
     struct buf b = {0};
+    rows_sort(t, STORED_QUEUES);
     buf_put_u8(&b, '{');
     api_put_list(&b, "nodes", &t->nodes);
     for (size_t k = 0; k < KIND_COUNT; k++)
@@ -252,16 +277,57 @@ static void session_found(void *arg, enum outcome o, const struct stores_session
     stores_queue_oldest(api_stores_client(api), r->tenant.view, s, oldest_found, r);
 }
 
+static void queues_found(void *arg, const struct stores_session_page *page)
+{
+    const struct row *tenant = arg;
+    for (size_t i = 0; i < page->count; i++) {
+        const struct stores_session_info *s = &page->session[i];
+        if (stores_queue_size(s) > 0)
+            (void)row_append(tenant->top, STORED_QUEUES, tenant->tenant.view, stores_queue_name(s),
+                             (double)stores_queue_size(s));
+    }
+    pending_done(tenant->top);
+}
+
+/* Each node knows what the tenants store in the cluster. */
+static void rank_by_disk(struct top *t, const struct api *api)
+{
+    const struct broker_tenant *tenant;
+    for (size_t i = 0; (tenant = broker_tenant_at(api->conf.broker, i)) != NULL; i++) {
+        struct str name = tenant->name.view;
+        uint64_t bytes = stores_footprint_get(api_stores_client(api), name).disk_bytes;
+        if (bytes > 0)
+            (void)row_append(t, STORING_TENANTS, name, name, (double)bytes);
+    }
+    rows_sort(t, STORING_TENANTS);
+
+    for (size_t i = 0; i < t->count[STORING_TENANTS] && i < SEARCHED_TENANTS_MAX; i++) {
+        struct row *r = &t->row[STORING_TENANTS][i];
+        if (r->value < SEARCHED_BYTES_MIN)
+            break;
+
+        struct stores_session_query q = {.tenant = r->tenant.view,
+                                         .count_max = (uint32_t)t->limit,
+                                         .is_ranked = true,
+                                         .is_by_size = true,
+                                         .omits_filters = true};
+        t->pending_count++;
+        stores_list_sessions(api_stores_client(api), &q, queues_found, r);
+    }
+}
+
 static void nodes_done(void *arg)
 {
     struct top *t = arg;
     const struct api *api = t->request->api;
     for (size_t k = 0; k < KIND_COUNT; k++)
-        if (t->count[k] > 1)
-            qsort(t->row[k], t->count[k], sizeof(struct row), compare_highest_first);
-    if (api)
-        t->now_ms = api_wall_time(api) / USEC_MSEC;
+        rows_sort(t, k);
+
     t->pending_count = 1;
+    if (api) {
+        t->now_ms = api_wall_time(api) / USEC_MSEC;
+        rank_by_disk(t, api);
+    }
     for (size_t i = 0; api && i < t->count[SLOWEST] && i < t->limit; i++) {
         struct row *r = &t->row[SLOWEST][i];
         t->pending_count++;

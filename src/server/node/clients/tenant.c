@@ -76,6 +76,7 @@ static void tenant_put(struct node *n, const struct node_conf_tenant *t)
         .in = {(uint64_t)t->in_bytes_per_sec, (uint64_t)t->in_msgs_per_sec},
         .memory_max = (uint64_t)t->memory_max,
         .queue_bytes_max = (uint64_t)t->queue_bytes_max,
+        .stored_bytes_max = (uint64_t)t->stored_bytes_max,
         .session_max = (uint64_t)t->session_max,
         .subscription_max = (uint64_t)t->subscription_max,
         .retained_max = (uint64_t)t->retained_max,
