@@ -244,6 +244,15 @@ static struct session_op *sub_op_new(struct stores_client *c, const struct store
 /* A page of a list ends with a whole session, and must fit into one message between nodes. */
 #define FILTER_BYTES_MAX 15728640u
 
+/* The row of each subscription repeats the client identifier, and the end of the session deletes them all
+ * in one turn. So these copies have the same limit as the filters. */
+static uint32_t sub_max_of(const struct stores_session *s, const struct stores_sub *sub)
+{
+    uint64_t by_keys = FILTER_BYTES_MAX / usec_max(s->client.n, 1);
+    uint64_t wanted = sub->sub_max > 0 ? sub->sub_max : INBOX_SUBS_MAX;
+    return by_keys < wanted ? (uint32_t)by_keys : sub->sub_max;
+}
+
 /* Stores the subscription in the inbox. finish_sub then adds its route. */
 void stores_sub(struct stores_client *c, const struct stores_session *s,
                 const struct stores_sub *sub, stores_done *done, void *arg)
@@ -256,7 +265,7 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
         in.spelling = sub->filter.spelling;
     request->is_add = true;
     latest_sub_begin(request);
-    inbox_command_sub(&request->op.bytes, &ref, &in, sub->sub_max);
+    inbox_command_sub(&request->op.bytes, &ref, &in, sub_max_of(s, sub));
     if (stores_can(c, FORMAT_CAN_FILTER_BYTES))
         inbox_command_sub_limit_bytes(&request->op.bytes, FILTER_BYTES_MAX);
     inbox_command_sub_replay(&request->op.bytes, sub->replay_position, sub->is_replay_only_if_new);
