@@ -114,10 +114,11 @@ uint64_t inbox_machine_key_bytes(const void *m);
 
 /* What a tenant has in one machine. */
 struct inbox_footprint {
-    uint64_t disk_bytes;   /* of its queues, with long keys and without kept messages */
-    uint64_t group_bytes;  /* of its shared subscriptions; a shared message counts for each */
-    uint64_t key_bytes;    /* the part of disk_bytes that inbox_machine_disk_bytes lacks */
-    uint64_t memory_bytes; /* an estimate for its sessions and groups, with names and wills */
+    uint64_t disk_bytes;  /* of its queues, with long keys and without kept messages */
+    uint64_t group_bytes; /* of its shared subscriptions; a shared message counts for each */
+    uint64_t key_bytes;   /* the part of disk_bytes that inbox_machine_disk_bytes lacks */
+    uint64_t
+        memory_bytes; /* an estimate for its sessions and groups, with names, filters and wills */
 };
 /* Iterates over the tenants. Begin with *at = 0. */
 must_use bool inbox_machine_footprint_next(const void *m, size_t *at, struct str *out_tenant,

@@ -17,5 +17,5 @@ struct stores_footprint stores_footprint_get(const struct stores_client *c, stru
  * near the end of its memory. */
 bool stores_footprint_lacks_memory(const struct stores_client *c, struct str tenant);
 
-/* Tells whether this node is the reason for that. Loop 0. */
+/* Tells whether this node is the reason for that. */
 bool stores_footprint_lacks_local_memory(const struct stores_client *c, struct str tenant);

@@ -156,7 +156,7 @@ struct stores_conf {
     usec_t timeout_usec; /* timeout of one operation; 0: 5 s */
     usec_t connect_usec; /* timeout of a claim and of what a client waits for after it; 0: 9 s */
     unsigned durability; /* enum kv_durability for all three stores */
-    struct stores_memory (*measure_memory)(void *arg); /* on loop 0; may be NULL */
+    struct stores_memory (*measure_memory)(void *arg); /* on any loop; may be NULL */
     void *measure_arg;
     bool has_old_format; /* FORMAT_FIRST until stores_format_raise */
     bool has_tiny_steps; /* for simulators: a few receivers of a few bytes make a broadcast */

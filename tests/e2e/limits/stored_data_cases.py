@@ -8,11 +8,11 @@ import shlex
 from accounts import CHANGE_TIMEOUT, account_cluster, login
 from api import admin_request, api_get
 from case_runner import slow
-from clients import PERSISTENT
+from clients import PERSISTENT, connected
 from ctl import checked_output, ctl
 from disks import MIB
-from mqtt import CONNACK, Client
-from queues import numbers, publish_all
+from mqtt import CONNACK, PUBACK, Client
+from queues import numbers, publish_all, resume
 from waiting import assert_equal, retry
 
 QUOTA_EXCEEDED = 0x97
@@ -135,6 +135,14 @@ def test_long_client_identifier_counts_for_each_stored_message(w):
     assert 60 < reasons.count(0) < 70 and reasons[-1] == QUOTA_EXCEEDED, reasons
 
 
+def test_long_client_identifier_allows_fewer_subscriptions(w):
+    """The end of the session deletes all their rows at once."""
+    n, = two_tenants(w)
+    c = login(n, "red", "x", "c" * 65000, **PERSISTENT)
+    codes = c.subscribe(*[("t/%d" % i, 1) for i in range(250)])
+    assert sorted(codes) == [1] * 241 + [QUOTA_EXCEEDED] * 9, codes
+
+
 def subscribe_absent(n, tenant, name, filters):
     body = json.dumps({f: {"qos": 1} for f in filters}).encode()
     return admin_request(n, "PUT", "/session/inbox", body, tenant_id=tenant, client_id=name)
@@ -165,7 +173,7 @@ def store_session(n, tenant, name, will_bytes=0):
     return reason
 
 
-@slow("fills 300 MiB of memory on each node")
+@slow("fills the memory of three nodes")
 def test_stored_state_of_the_largest_tenant_stops_before_the_memory_ends(w):
     """The node that runs short is not that of the clients."""
     nodes = two_tenants(w, count=3)
@@ -174,7 +182,7 @@ def test_stored_state_of_the_largest_tenant_stops_before_the_memory_ends(w):
     assert old.publish("kept", "1", 1, retain=True) == NO_SUBSCRIBERS
     assert store_session(n, "red", "small") == 0
 
-    allow_further_memory(nodes[2], 400 * MIB)
+    allow_further_memory(nodes[2], 500 * MIB)
     assert any(store_session(n, "red", "s%d" % i, 60000) == QUOTA_EXCEEDED for i in range(10000))
     wait_alarm(n, "is near the end of its memory.*tenant red has most")
 
@@ -188,3 +196,37 @@ def test_stored_state_of_the_largest_tenant_stops_before_the_memory_ends(w):
 
     checked_output(ctl(w, n, "--yes", "--tenant", "red", "session", "expire", "0"))
     retry(lambda: assert_equal(store_session(n, "red", "new"), 0))
+
+
+def assert_starts_again_when_full(w, add):
+    """add stores a batch with this number, and returns the reason codes."""
+    n = w.node(data=True)
+    n.wrapper = ["prlimit", "--data=%d" % (500 * MIB)]
+    n.start().wait_ready()
+    c = connected(n, "first", **PERSISTENT)
+    assert c.publish("kept", "1", 1, retain=True) == NO_SUBSCRIBERS
+    assert any(QUOTA_EXCEEDED in add(n, batch) for batch in range(5000))
+
+    n.kill()
+    n.start().wait_ready()
+    assert resume(n, "first").publish("kept", "2", 1, retain=True) == NO_SUBSCRIBERS
+
+
+@slow("fills the memory of a node")
+def test_node_that_is_full_of_retained_topics_starts_again(w):
+    def add(n, batch):
+        c = connected(n)
+        for i in range(100):
+            c.publish("%d/%d/%s" % (batch, i, "t" * 3000), "x" * 400, 1, retain=True, wait=False)
+        return [c.expect(PUBACK).reason for _ in range(100)]
+    assert_starts_again_when_full(w, add)
+
+
+@slow("fills the memory of a node")
+def test_node_that_is_full_of_subscriptions_starts_again(w):
+    def add(n, batch):
+        c = Client(n.port, 5)
+        c.connect("s%d" % batch, ok=False, **PERSISTENT)
+        reason = c.expect(CONNACK).reason
+        return [reason] if reason else c.subscribe(*[("%d/%d/%s" % (batch, i, "t" * 600), 1) for i in range(500)])
+    assert_starts_again_when_full(w, add)

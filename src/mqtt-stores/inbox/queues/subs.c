@@ -139,6 +139,7 @@ static void remove_sub(struct inbox_session *s, size_t at, size_t len, struct st
 {
     struct inbox_subs_index *index = s->queues.subs_index;
     s->queues.subs_len -= (uint32_t)len;
+    s->tenant->footprint.memory_bytes -= len;
     s->sub_count--;
     s->tenant->stat.subs--;
     if (index != NULL) {
@@ -183,6 +184,7 @@ void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub)
     reserve(s, end + b.n);
     memcpy(s->queues.subs + end, b.p, b.n);
     s->queues.subs_len += (uint32_t)b.n;
+    s->tenant->footprint.memory_bytes += b.n;
     s->sub_count++;
     s->tenant->stat.subs++;
     buf_deinit(&b);

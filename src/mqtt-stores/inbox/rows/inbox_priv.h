@@ -165,7 +165,8 @@ static inline struct str inbox_session_tenant(const struct inbox_session *s)
 static inline uint64_t inbox_session_memory_bytes(const struct inbox_session *s)
 {
     const uint64_t fixed_bytes = 512; /* with its places in the tables */
-    return fixed_bytes + s->client_len + s->user_len + (s->will != NULL ? s->will->len : 0);
+    uint64_t will_bytes = s->will != NULL ? s->will->len : 0;
+    return fixed_bytes + s->client_len + s->user_len + will_bytes + s->queues.subs_len;
 }
 
 /* wire.c */

@@ -14,7 +14,15 @@
 
 /* A tenant that has all the memory of a node stops at five sixths of the room. */
 #define MEMORY_FACTOR 5u
-#define ROUTE_BYTES 400u /* of an ordinary subscription, in the index and in its session */
+#define ROUTE_BYTES 400u /* of a subscription with a short filter */
+
+/* The margin for a burst and for a start. The storage engine alone can take 64 MiB at once. */
+#define MARGIN_DIVISOR 10u
+#define MARGIN_BYTES_MIN (128u << 20)
+#define MARGIN_DIVISOR_MIN 4u
+#define PLENTY_PERCENT 60u          /* below this use, no tenant is large enough to stop */
+#define ROOM_STEPS 256u             /* coarse, so that a node rarely has to announce its room */
+#define FRESH_USEC (20 * USEC_MSEC) /* one client can add 100 MB of state in a second */
 
 uint64_t stores_footprint_id(struct str tenant)
 {
@@ -52,6 +60,32 @@ struct stores_footprint stores_footprint_get(const struct stores_client *c, stru
     return f;
 }
 
+static uint64_t room_of(struct stores_memory memory)
+{
+    if (memory.max_bytes < ROOM_STEPS ||
+        memory.used_bytes < memory.max_bytes / 100 * PLENTY_PERCENT)
+        return UINT64_MAX;
+
+    uint64_t margin = usec_max(memory.max_bytes / MARGIN_DIVISOR, MARGIN_BYTES_MIN);
+    margin = usec_min(margin, memory.max_bytes / MARGIN_DIVISOR_MIN);
+
+    uint64_t room = usec_until(memory.used_bytes, memory.max_bytes - margin);
+    return room - room % (memory.max_bytes / ROOM_STEPS);
+}
+
+uint64_t stores_footprint_own_room(const struct stores_client *c)
+{
+    const struct stores_conf *conf = &c->stores->conf;
+    struct stores_footprints *all = &c->stores->footprints;
+    usec_t now = net_loop_now(c->net);
+    usec_t last = atomic_load_explicit(&all->measured_at, memory_order_relaxed);
+
+    bool is_due = conf->measure_memory != NULL && usec_until(last, now) >= FRESH_USEC;
+    if (is_due && atomic_compare_exchange_strong(&all->measured_at, &last, now))
+        all->own_room = room_of(conf->measure_memory(conf->measure_arg));
+    return atomic_load_explicit(&all->own_room, memory_order_relaxed);
+}
+
 static bool exceeds_room(const struct stores_client *c, struct str tenant, uint64_t room)
 {
     return room != UINT64_MAX &&
@@ -60,13 +94,14 @@ static bool exceeds_room(const struct stores_client *c, struct str tenant, uint6
 
 bool stores_footprint_lacks_memory(const struct stores_client *c, struct str tenant)
 {
-    return exceeds_room(
-        c, tenant, atomic_load_explicit(&c->stores->footprints.memory_room, memory_order_relaxed));
+    uint64_t others =
+        atomic_load_explicit(&c->stores->footprints.others_room, memory_order_relaxed);
+    return exceeds_room(c, tenant, usec_min(stores_footprint_own_room(c), others));
 }
 
 bool stores_footprint_lacks_local_memory(const struct stores_client *c, struct str tenant)
 {
-    return exceeds_room(c, tenant, c->stores->footprints.own_memory_room);
+    return exceeds_room(c, tenant, stores_footprint_own_room(c));
 }
 
 struct inbox_limits stores_footprint_limits(const struct stores_client *c, struct str tenant,

@@ -20,15 +20,19 @@ struct stores_footprint_table {
 /* The part of struct stores. Loop 0 writes it. */
 struct stores_footprints {
     struct stores_footprint_table *_Atomic table; /* of all live nodes; NULL: empty */
-    /* The least memory that a live node has left for stored state; UINT64_MAX: plenty. */
-    _Atomic uint64_t memory_room;
-    uint64_t own_memory_room;
+    /* The memory that is left for stored state: here, and on the tightest other live node. UINT64_MAX: plenty. */
+    _Atomic uint64_t own_room, others_room;
+    _Atomic usec_t measured_at; /* of own_room; any loop may write these two */
+    uint64_t announced_room;
     struct stores_footprint_table *announced;
 };
 
 uint64_t stores_footprint_id(struct str tenant);
 /* All zero if the table is NULL or lacks the id. */
 struct stores_footprint stores_footprint_find(const struct stores_footprint_table *t, uint64_t id);
+
+/* Returns own_room, after a new measurement unless the last one is fresh. */
+uint64_t stores_footprint_own_room(const struct stores_client *c);
 
 /* The limits for an insert into queues of this tenant, or a question about them. */
 struct inbox_limits stores_footprint_limits(const struct stores_client *c, struct str tenant,

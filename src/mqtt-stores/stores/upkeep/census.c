@@ -23,9 +23,6 @@
 #define ANNOUNCED_MAX 1024u          /* tenants; the row then has less than 40 KB */
 #define NOTICEABLE_DIVISOR 64u
 #define NOTICEABLE_BYTES_MIN 65536u
-#define STATE_PERCENT 90u  /* of the memory; the rest is for a burst, and for a start */
-#define PLENTY_PERCENT 60u /* below this use, no tenant is large enough to stop */
-#define ROOM_STEPS 256u    /* in which a node announces its memory */
 
 /* Entries in any order, perhaps several for a tenant. */
 struct tally {
@@ -155,7 +152,8 @@ const void *stores_replica_remove(struct list *replicas, const struct kv_range_v
 
 void stores_census_init(struct stores_client *c)
 {
-    c->stores->footprints.memory_room = c->stores->footprints.own_memory_room = UINT64_MAX;
+    struct stores_footprints *all = &c->stores->footprints;
+    all->own_room = all->others_room = all->announced_room = UINT64_MAX;
     list_init(&c->census.retain_replicas);
 }
 
@@ -267,40 +265,27 @@ static void tenants_share(struct stores *s, struct cluster_view *view)
 
 /* ---- loop 0: the memory ---- */
 
-static uint64_t memory_room_measure(const struct stores *s)
-{
-    if (s->conf.measure_memory == NULL)
-        return UINT64_MAX;
-
-    struct stores_memory memory = s->conf.measure_memory(s->conf.measure_arg);
-    if (memory.max_bytes < ROOM_STEPS ||
-        memory.used_bytes < memory.max_bytes / 100 * PLENTY_PERCENT)
-        return UINT64_MAX;
-
-    uint64_t room = usec_until(memory.used_bytes, memory.max_bytes / 100 * STATE_PERCENT);
-    return room - room % (memory.max_bytes / ROOM_STEPS);
-}
-
 static void memory_share(struct stores *s, struct cluster_view *view)
 {
-    uint64_t room = memory_room_measure(s);
-    if (view != NULL && room != s->footprints.own_memory_room) {
+    uint64_t room = stores_footprint_own_room(&s->client[0]);
+    if (view != NULL && room != s->footprints.announced_room) {
         struct buf value = {0};
         buf_put_varint(&value, room);
         must(cluster_row_put(view, CLUSTER_SPACE_NODE, STR(MEMORY_KEY), buf_str(&value)));
         buf_deinit(&value);
     }
-    s->footprints.own_memory_room = room;
+    s->footprints.announced_room = room;
 
+    uint64_t least = UINT64_MAX;
     const struct cluster_row *row;
     for (size_t at = 0; view != NULL &&
                         (row = cluster_row_next(view, CLUSTER_SPACE_NODE, STR(MEMORY_KEY), &at));) {
         struct codec_cursor in = codec_cursor_of(row->value);
         uint64_t other = codec_cursor_varint(&in);
         if (!in.bad && !uuid_eq(&row->owner, &s->conf.node))
-            room = usec_min(room, other);
+            least = usec_min(least, other);
     }
-    atomic_store_explicit(&s->footprints.memory_room, room, memory_order_relaxed);
+    atomic_store_explicit(&s->footprints.others_room, least, memory_order_relaxed);
 }
 
 void stores_census_share(struct stores *s)

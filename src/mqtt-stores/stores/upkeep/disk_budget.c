@@ -258,7 +258,7 @@ static void on_timer(void *arg, usec_t now)
         sample_take(s, now);
         /* Other programs change the free space a little at all times. */
         is_busy |= distance(free_before, s->disk_free) > free_before / 1024;
-        is_busy |= s->footprints.memory_room != UINT64_MAX;
+        is_busy |= s->footprints.announced_room != UINT64_MAX;
     }
     if (s->disk.must_trim)
         stores_orphans_trim_kept(c);

@@ -33,18 +33,34 @@ uint64_t node_memory_usable(uint64_t service_limit)
     return host;
 }
 
-/* The memory that fits under a limit for the address space. */
-static uint64_t rlimit_room(int resource, uint64_t overhead)
+struct memory_use {
+    uint64_t used_bytes, max_bytes;
+};
+
+static struct memory_use tighter(struct memory_use a, struct memory_use b)
 {
-    struct rlimit limit;
-    if (getrlimit(resource, &limit) != 0 || limit.rlim_cur == RLIM_INFINITY)
-        return UINT64_MAX;
-    return usec_until(overhead, limit.rlim_cur);
+    return usec_until(a.used_bytes, a.max_bytes) <= usec_until(b.used_bytes, b.max_bytes) ? a : b;
 }
 
-/* The allocator keeps the addresses of freed memory and uses them again. So only the resident pages
- * show that stored state was removed. Those of files do not count, as the system can drop them. */
-void node_memory_measure(struct node_memory_gauge *g, uint64_t service_limit)
+/* The allocator keeps the addresses of freed memory, so the address space never shrinks, not even when
+ * stored state is removed. Its empty part can be used again, except what was empty when it had to grow. */
+static struct memory_use address_space_use(struct node_address_space *space, int resource,
+                                           uint64_t bytes, uint64_t resident_bytes)
+{
+    uint64_t empty_bytes = usec_until(resident_bytes, bytes);
+    if (bytes > space->bytes || empty_bytes < space->unusable_bytes)
+        space->unusable_bytes = empty_bytes;
+    space->bytes = usec_max(space->bytes, bytes);
+
+    struct memory_use use = {resident_bytes + space->unusable_bytes, UINT64_MAX};
+    struct rlimit limit;
+    if (getrlimit(resource, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY)
+        use.max_bytes = limit.rlim_cur;
+    return use;
+}
+
+/* The pages of files do not count, as the system can drop them. */
+static void gauge_update(struct node_memory_gauge *g, uint64_t service_limit)
 {
     unsigned long long total, resident, of_files, data;
     FILE *f = fopen("/proc/self/statm", "re");
@@ -56,15 +72,21 @@ void node_memory_measure(struct node_memory_gauge *g, uint64_t service_limit)
         return;
 
     uint64_t page_bytes = (uint64_t)sysconf(_SC_PAGESIZE);
-    g->used_bytes = usec_until(of_files, resident) * page_bytes;
-    if (g->total_overhead == 0) {
-        g->data_overhead = usec_until(g->used_bytes, data * page_bytes);
-        g->total_overhead = usec_until(g->used_bytes, total * page_bytes);
-    }
+    uint64_t used = usec_until(of_files, resident) * page_bytes;
+    struct memory_use use = {used, node_memory_usable(service_limit)};
+    use = tighter(use, address_space_use(&g->data, RLIMIT_DATA, data * page_bytes, used));
+    use = tighter(use, address_space_use(&g->total, RLIMIT_AS, total * page_bytes, used));
 
-    uint64_t by_rlimits = usec_min(rlimit_room(RLIMIT_DATA, g->data_overhead),
-                                   rlimit_room(RLIMIT_AS, g->total_overhead));
-    g->max_bytes = usec_min(node_memory_usable(service_limit), by_rlimits);
+    g->used_bytes = use.used_bytes;
+    g->max_bytes = use.max_bytes;
+}
+
+void node_memory_measure(struct node_memory_gauge *g, uint64_t service_limit)
+{
+    if (atomic_exchange(&g->is_busy, true))
+        return;
+    gauge_update(g, service_limit);
+    g->is_busy = false;
 }
 
 uint64_t node_memory_max(int64_t configured, uint64_t service_limit)

@@ -1,6 +1,7 @@
 /* The memory of this process.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include <stdatomic.h>
 #include <stdint.h>
 
 /* Starts a thread of the allocator that returns freed memory to the system after some seconds.
@@ -11,12 +12,22 @@ void node_memory_purge_start(void);
  * if that is lower.  0: unknown. */
 uint64_t node_memory_usable(uint64_t service_limit);
 
-/* What the process uses of the tightest of its limits: node_memory_usable, RLIMIT_DATA and RLIMIT_AS. */
-struct node_memory_gauge {
-    uint64_t used_bytes, max_bytes; /* 0: unknown */
-    /* The address space without memory behind it, at the first measurement: stacks and libraries. */
-    uint64_t data_overhead, total_overhead;
+/* The address space that RLIMIT_DATA or RLIMIT_AS counts, as of the last measurement. */
+struct node_address_space {
+    uint64_t bytes;
+    uint64_t
+        unusable_bytes; /* stacks, libraries, and what the allocator has lost to fragmentation */
 };
+
+/* Begins as zero. */
+struct node_memory_gauge {
+    atomic_bool is_busy;
+    _Atomic uint64_t used_bytes, max_bytes; /* 0: unknown */
+    struct node_address_space data, total;
+};
+
+/* Updates what the process uses, and the tightest of its limits: node_memory_usable, RLIMIT_DATA and
+ * RLIMIT_AS. Any thread. */
 void node_memory_measure(struct node_memory_gauge *g, uint64_t service_limit);
 
 /* The bytes for queues and buffers with this value of the key memory_max.  0: no limit. */
