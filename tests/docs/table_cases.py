@@ -122,6 +122,7 @@ def said(value, meaning):
 # The sources of the fixed limits.
 FIXED = {"subscriptions of a persistent session": ("inbox/inbox.h", "INBOX_SUBS_MAX"),
          "bytes of their topic filters": ("stores/sessions/session.c", "FILTER_BYTES_MAX"),
+         "their number times the bytes of the client identifier": ("stores/sessions/session.c", "FILTER_BYTES_MAX"),
          "messages in flight to one client": ("session/session.h", "SESSION_WINDOW_MAX"),
          "Subscription Identifiers on a queued message": ("inbox/inbox.h", "INBOX_SUB_IDS_MAX"),
          "bytes of QoS 0 messages that wait for a CONNACK, per event loop": ("stores/sessions/push.c", "DEFERRED_BYTES_MAX"),

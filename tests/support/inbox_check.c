@@ -133,7 +133,7 @@ static void check_footprints(const struct inbox_machine *m)
         f = inbox_queue_footprint(s);
         sum.group_bytes += f.group_bytes;
         sum.key_bytes += f.key_bytes;
-        sum.memory_bytes += inbox_session_memory_bytes(s);
+        sum.memory_bytes += inbox_session_memory_bytes(s) + inbox_subs_encoded(s).n;
     }
     sum.disk_bytes = inbox_machine_disk_bytes(m) - inbox_machine_kept_bytes(m) + sum.key_bytes;
 

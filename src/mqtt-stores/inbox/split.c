@@ -44,7 +44,8 @@ static void add_session_stat(struct inbox_machine *m, const struct inbox_session
 {
     s->tenant->stat.sessions += inbox_session_group(s) == NULL ? factor : 0;
     s->tenant->stat.subs += factor * s->sub_count;
-    s->tenant->footprint.memory_bytes += factor * inbox_session_memory_bytes(s);
+    s->tenant->footprint.memory_bytes +=
+        factor * (inbox_session_memory_bytes(s) + inbox_subs_encoded(s).n);
     inbox_queue_count_usage(m, s, factor);
 }
 

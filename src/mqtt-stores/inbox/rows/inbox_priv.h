@@ -161,12 +161,12 @@ static inline struct str inbox_session_tenant(const struct inbox_session *s)
     return str_view(s->tenant->name, s->tenant->len);
 }
 
-/* What the session adds to inbox_footprint.memory_bytes. */
+/* What the session adds to inbox_footprint.memory_bytes, beside its filters. */
 static inline uint64_t inbox_session_memory_bytes(const struct inbox_session *s)
 {
     const uint64_t fixed_bytes = 512; /* with its places in the tables */
     uint64_t will_bytes = s->will != NULL ? s->will->len : 0;
-    return fixed_bytes + s->client_len + s->user_len + will_bytes + s->queues.subs_len;
+    return fixed_bytes + s->client_len + s->user_len + will_bytes;
 }
 
 /* wire.c */
