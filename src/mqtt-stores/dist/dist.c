@@ -20,6 +20,7 @@ enum {
     KIND_STAT = 0xD4,
     KIND_MATCH = 0xD5,
     KIND_ROWS = 0xD6,
+    KIND_SUMMARY = 0xD7,
     VERSION = 1,
 };
 
@@ -35,6 +36,7 @@ enum { /* field tags of all record kinds */
        TAG_FROM,
        TAG_ROWS,
        TAG_MEMBERS,
+       TAG_GROUP,
 };
 
 /* filters per step; small, so that a reply has hardly more than route_max routes */
@@ -319,7 +321,7 @@ bool dist_reply_row(struct str *rest, struct str *out_key, struct dist_route *ou
 struct request {
     struct uuid node;
     uint64_t epoch, cursor, route_max;
-    struct str tenant, topic, from;
+    struct str tenant, topic, from, group;
     bool reads_rows;  /* an older node does not */
     uint64_t members; /* enum dist_match_members */
 };
@@ -335,6 +337,8 @@ static bool request_decode(struct codec_cursor *c, struct request *out)
             out->topic = f.bytes;
         else if (f.is_bytes && f.tag == TAG_FROM)
             out->from = f.bytes;
+        else if (f.is_bytes && f.tag == TAG_GROUP)
+            out->group = f.bytes;
         else if (f.is_bytes)
             (void)node_decode(&f, &out->node);
         else if (f.tag == TAG_EPOCH)
@@ -564,6 +568,41 @@ bool dist_reply_match(struct dist_reply_cursor *c, struct dist_route *out)
     return has_field && !c->is_bad;
 }
 
+void dist_query_summary(struct buf *out, const struct dist_route *group, bool wants_member)
+{
+    codec_record_begin(out, KIND_SUMMARY, VERSION);
+    dist_wire_put(out, TAG_GROUP, group, /*member_max=*/0);
+    codec_record_u64(out, TAG_MAX, wants_member);
+}
+
+static int query_summary(const struct machine *m, const struct request *q, struct buf *reply)
+{
+    struct dist_route group;
+    uint32_t member_max;
+    if (!dist_wire_decode(q->group, &group, &member_max))
+        return RANGE_QUERY_E_INVALID;
+
+    struct dist_summary s = dist_summary_of(m->index, &group);
+    buf_put_u32(reply, s.member_count);
+    buf_put_u8(reply, s.has_acknowledging);
+    if (s.persistent.kind != 0 && q->route_max > 0)
+        dist_wire_put(reply, TAG_ADD, &s.persistent, /*member_max=*/0);
+    return 0;
+}
+
+bool dist_reply_summary(struct str reply, struct dist_summary *out)
+{
+    struct codec_cursor c = codec_cursor_of(reply);
+    *out = (struct dist_summary){.member_count = codec_cursor_u32(&c)};
+    out->has_acknowledging = codec_cursor_u8(&c) != 0;
+
+    struct codec_field f;
+    uint32_t member_max;
+    if (codec_record_next(&c, &f) && f.tag == TAG_ADD && f.is_bytes)
+        return dist_wire_decode(f.bytes, &out->persistent, &member_max);
+    return !c.bad;
+}
+
 /* A position in the index would not last from one page to the next, but a key does. */
 static int query_rows(const struct request *q, struct range_scan *scan)
 {
@@ -587,6 +626,8 @@ static int query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
         return RANGE_QUERY_E_INVALID;
     if (kind == KIND_ROWS)
         return query_rows(&q, scan);
+    if (kind == KIND_SUMMARY)
+        return query_summary(m, &q, reply);
 
     if (kind == KIND_COLLECT)
         query_collect(m, &q, reply);

@@ -20,6 +20,7 @@
 #pragma once
 
 #include "dist/index.h"
+#include "dist/summary.h"
 #include "range/machine.h"
 
 /* The configuration for dist_machine()->new. It must outlive the state machines. */
@@ -71,7 +72,11 @@ must_use bool dist_reply_row(struct str *rest, struct str *out_key, struct dist_
 void dist_query_stat(struct buf *out, struct str tenant);
 must_use bool dist_reply_stat(struct str reply, struct dist_tenant_stat *out);
 
-#define DIST_MEMBER_SAMPLE_SIZE 1000u
+/* Requests dist_summary_of from the range of dist_key. The persistent member is left out unless it is
+ * wanted. A node of release 0.3.0 or older refuses this query as invalid. */
+void dist_query_summary(struct buf *out, const struct dist_route *group, bool wants_member);
+/* The texts of *out are views into the reply. */
+must_use bool dist_reply_summary(struct str reply, struct dist_summary *out);
 
 /* What a match returns of a group with many persistent members. An older node returns all. */
 enum dist_match_members {

@@ -537,6 +537,9 @@ struct inbox_state {
     struct inbox_named_state named;
 };
 void inbox_query_state(struct buf *out, struct str tenant, struct str client);
+/* The same without the filters and the message of the will, which may have megabytes. An older node
+ * returns them too. */
+void inbox_query_brief_state(struct buf *out, struct str tenant, struct str client);
 must_use bool inbox_reply_state(struct str reply, struct inbox_state *out);
 
 /* Returns the reply to the attach of this owner with this token, as an inbox_reply without `sent`.

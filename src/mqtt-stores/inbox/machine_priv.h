@@ -28,7 +28,7 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command);
 
 /* session_list.c */
 /* Encodes and decodes the description of a session (session_list.c). */
-void inbox_state_put(struct buf *v, const struct inbox_session *s);
+void inbox_state_put(struct buf *v, const struct inbox_session *s, bool omits_filters);
 must_use bool inbox_state_decode(const struct inbox_state_record *f, struct inbox_state *out);
 /* Answers inbox_query_list. */
 void inbox_session_list(const struct inbox_machine *m, struct str fields, struct buf *reply);

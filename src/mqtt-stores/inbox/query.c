@@ -51,6 +51,12 @@ void inbox_query_state(struct buf *out, struct str tenant, struct str client)
     query_begin(out, INBOX_K_Q_STATE, tenant, client);
 }
 
+void inbox_query_brief_state(struct buf *out, struct str tenant, struct str client)
+{
+    inbox_query_state(out, tenant, client);
+    inbox_put_u64(out, INBOX_TAG(state_query, is_brief), 1);
+}
+
 void inbox_query_attached(struct buf *out, struct str tenant, struct str client,
                           const struct inbox_owner *owner, uint64_t token)
 {
@@ -161,7 +167,7 @@ static int query_shared(struct inbox_machine *m, struct str fields, struct buf *
 static int query_state(struct inbox_machine *m, struct str fields, struct buf *reply,
                        struct range_scan *scan)
 {
-    const struct inbox_ref_record f = inbox_ref_record_of(fields);
+    const struct inbox_state_query f = inbox_state_query_of(fields);
     struct str tenant = f.ref.tenant, client = f.ref.client;
     uint8_t outcome = inbox_validate_name(m, tenant, client);
     const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
@@ -177,9 +183,9 @@ static int query_state(struct inbox_machine *m, struct str fields, struct buf *r
     }
     struct buf *v = &m->value;
     v->n = 0;
-    inbox_state_put(v, s);
+    inbox_state_put(v, s, /*omits_filters=*/f.is_brief != 0);
     inbox_put_u64(v, INBOX_TAG(state_record, has_wills), has_wills);
-    if (s->will) { /* not in lists, because it may be large */
+    if (s->will && !f.is_brief) { /* not in lists, because it may be large */
         inbox_put_u64(v, INBOX_TAG(state_record, will_delay_sec), s->will->delay_sec);
         inbox_put_str(v, INBOX_TAG(state_record, will), str_view(s->will->message, s->will->len));
     }

@@ -13,7 +13,7 @@
 
 enum { LIST_MORE = 1, LIST_RANKED = 2 }; /* the first byte of a reply */
 
-static void state_put(struct buf *v, const struct inbox_session *s, bool omits_filters)
+void inbox_state_put(struct buf *v, const struct inbox_session *s, bool omits_filters)
 {
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
@@ -49,11 +49,6 @@ static void state_put(struct buf *v, const struct inbox_session *s, bool omits_f
         inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     if (inbox_session_named(s) != NULL)
         inbox_named_state_put(v, s);
-}
-
-void inbox_state_put(struct buf *v, const struct inbox_session *s)
-{
-    state_put(v, s, /*omits_filters=*/false);
 }
 
 /* The inverse of inbox_state_put, which gives the tags WINDOW, PACKET_ID and DELAY another
@@ -182,7 +177,7 @@ static void entry_put(struct buf *reply, const struct inbox_session *s, bool omi
 {
     scratch->n = 0;
     inbox_put_str(scratch, INBOX_T_CLIENT, inbox_session_client(s));
-    state_put(scratch, s, omits_filters);
+    inbox_state_put(scratch, s, omits_filters);
     buf_put_sized(reply, buf_str(scratch));
 }
 

@@ -9,7 +9,7 @@
 #include "retain/retain.h"
 #include "stores/accounts/accounts_priv.h"
 #include "stores/upkeep/disk_budget_priv.h"
-#include "stores/sessions/group_priv.h"
+#include "stores/sessions/group_end_priv.h"
 #include "stores/messages/insert_priv.h"
 #include "stores/core/led_priv.h"
 #include "stores/sessions/live_priv.h"
@@ -254,6 +254,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         stores_admission_init(c);
         stores_broadcasts_init(c);
         stores_payload_cache_init(c);
+        stores_group_checks_init(c);
         stores_orphans_init(c);
         stores_purge_progress_init(c);
         stores_route_audit_init(c);
@@ -312,6 +313,7 @@ struct stores *stores_free(struct stores *s)
         stores_payload_cache_clear(c);
         stores_admission_stop(c);
         stores_led_deinit(c);
+        stores_group_checks_deinit(c);
         stores_orphans_deinit(c);
         stores_purge_progress_deinit(c);
         stores_route_audit_deinit(c);

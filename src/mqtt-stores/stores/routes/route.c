@@ -318,3 +318,9 @@ bool stores_route_of_sub(const struct inbox_ref *session, const struct inbox_sub
     };
     return true;
 }
+
+bool stores_route_of_group(struct str tenant, struct str queue, struct dist_route *out)
+{
+    struct inbox_sub sub = {.filter = str_view(queue.p + 1, queue.n - 1)};
+    return stores_route_of_sub(&(struct inbox_ref){.tenant = tenant, .client = STR("")}, &sub, out);
+}

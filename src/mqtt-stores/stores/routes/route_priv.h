@@ -20,6 +20,9 @@ struct inbox_sub;
 /* Leaves out the incarnation. False: the filter is invalid. */
 must_use bool stores_route_of_sub(const struct inbox_ref *session, const struct inbox_sub *sub,
                                   struct dist_route *out);
+/* What the routes of the subscribers of a queue have in common. A persistent session that reads a named
+ * queue has an ordinary route for $queue/NAME. False: the name is invalid. */
+must_use bool stores_route_of_group(struct str tenant, struct str queue, struct dist_route *out);
 
 /* reroute.c */
 void stores_reroute_range(struct stores_client *c, const void *machine);

@@ -367,7 +367,7 @@ static void send_owner_query(struct attach *attach)
     attach->step = STEP_OWNER;
     attach->op.is_query = true;
     attach->op.deadline = attach->deadline;
-    inbox_query_state(&attach->op.bytes, attach->tenant, attach->client);
+    inbox_query_brief_state(&attach->op.bytes, attach->tenant, attach->client);
     stores_op_send(&attach->op);
 }
 

@@ -92,6 +92,6 @@ void stores_clean_start(struct stores_client *c, struct str tenant, struct str c
     clear->op.is_query = true;
     clear->op.deadline = usec_add(net_loop_now(c->net), CONTACT_NEW_LEADER_USEC);
     inbox_key(&clear->op.key, tenant, client);
-    inbox_query_state(&clear->op.bytes, tenant, client);
+    inbox_query_brief_state(&clear->op.bytes, tenant, client);
     stores_op_send(&clear->op);
 }

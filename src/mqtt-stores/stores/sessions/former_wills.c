@@ -47,6 +47,6 @@ void stores_await_wills(struct stores_client *c, struct str tenant, struct str c
     wait->op.is_query = true;
     wait->op.read = KV_READ_LINEAR;
     inbox_key(&wait->op.key, tenant, client);
-    inbox_query_state(&wait->op.bytes, tenant, client);
+    inbox_query_brief_state(&wait->op.bytes, tenant, client);
     stores_op_send(&wait->op);
 }

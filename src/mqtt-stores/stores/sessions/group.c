@@ -1,31 +1,24 @@
-/* Commands of the members of shared subscriptions, and the end of their queues.
- *
- * The routes say which sessions subscribe, and they are in another store. So a queue ends in three
- * steps: read its state, ask the leaders of the routes, and end it if that state still holds. Its
- * messages were then all published before the last member left. Any node may do this, and a failure
- * is harmless: the leader of the queue tries again (upkeep/orphan.c).
+/* Commands of the members of shared subscriptions.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/sessions/group_priv.h"
 
+#include "base/mem.h"
 #include "codec/cursor.h"
 #include "codec/msg.h"
-#include "dist/dist.h"
 #include "inbox/named.h"
-#include "kv/damage.h"
 #include "stores/core/inbox_reply_priv.h"
 #include "stores/core/op_priv.h"
-#include "stores/queue.h"
 #include "stores/routes/route_priv.h"
+#include "stores/routes/summary_priv.h"
+#include "stores/sessions/group_end_priv.h"
 #include "stores/core/stores_priv.h"
 
 struct group_op {
     struct stores_op op;
     struct inbox_ref ref;
-    uint64_t next; /* of the queue that is to end */
     bool is_leaving;
     stores_joined_cb *joined;
-    stores_group_count_cb *checked;
     stores_done *done;
     void *arg;
 };
@@ -166,212 +159,31 @@ void stores_group_receive(struct stores_client *c, const struct inbox_effect *e)
         &(struct stores_progress){.is_leaving = true}, NULL, NULL);
 }
 
-/* ---- the routes of a group ---- */
+/* ---- the subscribers of a group ---- */
 
-static bool filter_of(struct str group, struct codec_topic_filter *out)
+struct count_request {
+    stores_group_count_cb *cb;
+    void *arg;
+};
+
+static void on_summary(void *arg, enum outcome outcome, const struct dist_summary *summary)
 {
-    return codec_topic_filter_parse(str_view(group.p + 1, group.n - 1), NULL, out) == 0;
-}
-
-/* NULL: the index has no member of the group. */
-static const struct dist_group *group_find(const struct dist_index *index, struct str tenant,
-                                           struct str group)
-{
-    struct codec_topic_filter f;
-    if (!filter_of(group, &f))
-        return NULL;
-    return dist_group_find(index, dist_index_find(index, tenant, f.filter), stores_route_share(&f),
-                           f.group);
-}
-
-static void read_routes(struct group_op *request, struct str filter, stores_match_cb *cb)
-{
-    struct buf *topic = &request->op.client->scratch;
-    topic->n = 0; /* one that the filter matches */
-    for (size_t i = 0; i < filter.n; i++)
-        buf_put_u8(topic, filter.p[i] == '+' || filter.p[i] == '#' ? 'x' : (uint8_t)filter.p[i]);
-
-    /* The filter of a shared subscription may also have a million subscribers outside the group. */
-    struct str readers = inbox_is_named(request->ref.client) ? STR("") : STR(STORES_QUEUE_PREFIX);
-    stores_match_some(request->op.client, request->ref.tenant, buf_str(topic), readers, cb,
-                      request);
-}
-
-/* A persistent session that reads a named queue has an ordinary route for $queue/NAME. */
-static bool has_acknowledging_reader(const struct dist_index *index, const struct inbox_ref *queue)
-{
-    const struct dist_filter *f =
-        dist_index_find(index, queue->tenant, str_view(queue->client.p + 1, queue->client.n - 1));
-    const struct dist_receiver *r = f != NULL ? dist_filter_receivers(f) : NULL;
-    while (r != NULL && (r->options & DIST_OPTION_QOS) == 0)
-        r = dist_receiver_next(r);
-    return r != NULL;
-}
-
-static void on_qos_routes(void *arg, enum outcome outcome, struct dist_index *index)
-{
-    struct group_op *request = arg;
-    const struct dist_group *g =
-        outcome == OUTCOME_OK ? group_find(index, request->ref.tenant, request->ref.client) : NULL;
-    bool has_acknowledging = outcome == OUTCOME_OK && inbox_is_named(request->ref.client) &&
-                             has_acknowledging_reader(index, &request->ref);
-    has_acknowledging |= g != NULL && dist_group_has_acknowledging(g);
-
-    uint32_t count = g != NULL ? dist_group_size(g) : 0;
+    struct count_request *request = arg;
+    uint32_t count = summary->member_count;
     if (count >= DIST_MEMBER_SAMPLE_SIZE) /* there may be any number more */
         count = UINT32_MAX;
-    request->checked(request->arg, outcome, count, has_acknowledging);
-    stores_op_free(&request->op);
-    if (index != NULL)
-        dist_index_free(index);
+
+    request->cb(request->arg, outcome, count, summary->has_acknowledging);
+    mem_free(request);
 }
 
 void stores_group_count_subscribers(struct stores_client *c, const struct stores_session *member,
                                     stores_group_count_cb *cb, void *arg)
 {
-    struct group_op *request = group_op_new(c, member->tenant, member->client, NULL);
-    struct codec_topic_filter f;
-    must(filter_of(member->client, &f));
-    request->checked = cb;
-    request->arg = arg;
-    read_routes(request, f.filter, on_qos_routes);
-}
+    struct dist_route group;
+    must(stores_route_of_group(member->tenant, member->client, &group));
 
-/* ---- the end of a queue ---- */
-
-/* One living member keeps the queue. The next check, or the audit of routes, finds further ended ones. */
-#define MEMBER_CHECK_MAX 32
-
-/* A persistent member whose session may have ended. */
-struct member_op {
-    struct stores_op op;
-    struct dist_route route;
-};
-
-/* A replica may lack a new session, so only the leader's answer removes the route. */
-static void on_member_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
-{
-    struct member_op *request = container_of(op, struct member_op, op);
-    struct inbox_state state;
-    bool has_ended = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
-                     (state.outcome == INBOX_E_NONE ||
-                      (state.outcome == INBOX_OK && state.incarnation != request->route.session));
-    if (has_ended && op->read == KV_READ_STALE) {
-        op->read = KV_READ_LINEAR;
-        stores_op_send_again(op);
-        return;
-    }
-    if (has_ended)
-        stores_dist_route_del(op->client, &request->route, NULL, NULL);
-    stores_op_free(op);
-}
-
-static void member_check(struct stores_client *c, struct str tenant, struct str group,
-                         const struct dist_receiver *r)
-{
-    struct codec_topic_filter f;
-    must(filter_of(group, &f));
-    struct member_op init = {.route = {.tenant = tenant,
-                                       .filter = f.filter,
-                                       .share = stores_route_share(&f),
-                                       .group = f.group,
-                                       .kind = DIST_KIND_INBOX,
-                                       .client = str_view(r->client, r->client_len),
-                                       .session = r->session,
-                                       .incarnation = r->incarnation}};
-    struct member_op *request = stores_op_init(
-        c, STORES_TABLE_INBOX, STR_PACK(&init, DIST_ROUTE_TEXTS(init.route)), on_member_reply);
-    request->op.is_query = true;
-    request->op.read = KV_READ_STALE;
-    inbox_key(&request->op.key, tenant, request->route.client);
-    inbox_query_state(&request->op.bytes, tenant, request->route.client);
-    stores_op_send(&request->op);
-}
-
-/* The route of a session remains if the leader of its inbox fails just after the session has ended.
- * It would keep the queue for ever. Returns false if the index has no member. */
-static bool members_check(struct stores_client *c, const struct dist_index *index,
-                          struct str tenant, struct str group)
-{
-    const struct dist_group *g = group_find(index, tenant, group);
-    if (g == NULL)
-        return false;
-
-    struct dist_member_cursor members = dist_group_members(g);
-    const struct dist_receiver *r;
-    for (unsigned i = 0; i < MEMBER_CHECK_MAX && (r = dist_member_next(&members)) != NULL; i++)
-        if (r->kind == DIST_KIND_INBOX)
-            member_check(c, tenant, group, r);
-    return true;
-}
-
-/* A node that starts with damaged routes may have missed their salvage. */
-static bool may_lack_routes(const struct stores_client *c)
-{
-    return c->stores->is_stopping || net_loop_now(c->net) < c->stores->groups_kept_until ||
-           kv_store_has_damage(c->stores->store[STORES_TABLE_DIST]);
-}
-
-static void on_routes(void *arg, enum outcome outcome, struct dist_index *index)
-{
-    struct group_op *request = arg;
-    if (outcome != OUTCOME_OK || may_lack_routes(request->op.client) ||
-        members_check(request->op.client, index, request->ref.tenant, request->ref.client)) {
-        stores_op_free(&request->op);
-    } else {
-        request->op.is_query = false;
-        request->op.end = on_command_reply;
-        request->op.bytes.n = request->op.deadline = 0;
-        inbox_command_end_group(&request->op.bytes, &request->ref, request->next);
-        stores_op_send(&request->op);
-    }
-    if (index != NULL)
-        dist_index_free(index);
-}
-
-static void on_state_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
-{
-    struct group_op *request = container_of(op, struct group_op, op);
-    struct inbox_state state;
-    struct codec_topic_filter f;
-    if (outcome != OUTCOME_OK || !inbox_reply_state(kv->bytes, &state) ||
-        state.outcome != INBOX_OK || state.member_count > 0 ||
-        !filter_of(request->ref.client, &f)) {
-        stores_op_free(&request->op);
-        return;
-    }
-    request->ref.incarnation = state.incarnation;
-    request->ref.attach_seq = state.attach_seq;
-    request->next = state.next;
-    read_routes(request, f.filter, on_routes);
-}
-
-void stores_group_end_if_unused(struct stores_client *c, struct str tenant, struct str group)
-{
-    if (c->stores->is_stopping || inbox_is_named(group) ||
-        group_find(c->stores->index, tenant, group) != NULL)
-        return;
-    struct group_op *request = group_op_new(c, tenant, group, on_state_reply);
-    request->op.is_query = true;
-    inbox_query_state(&request->op.bytes, tenant, group);
-    stores_op_send(&request->op);
-}
-
-void stores_group_check_idle(void *arg, struct str tenant, struct str group)
-{
-    struct stores_client *c = arg;
-    if (!c->stores->is_stopping && !members_check(c, c->stores->index, tenant, group))
-        stores_group_end_if_unused(c, tenant, group);
-}
-
-void stores_group_route_removed(struct stores_client *c, const struct dist_route *r)
-{
-    struct buf name = {0};
-    buf_put_str(&name, r->share == DIST_SHARE_ORDERED ? STR(INBOX_GROUP_PREFIX "$oshare/")
-                                                      : STR(INBOX_GROUP_PREFIX "$share/"));
-    buf_put_str(&name, r->group);
-    buf_put_u8(&name, '/');
-    buf_put_str(&name, r->filter);
-    stores_group_end_if_unused(c, r->tenant, buf_str(&name));
-    buf_deinit(&name);
+    struct count_request *request = mem_new(sizeof *request);
+    *request = (struct count_request){cb, arg};
+    stores_summary_read(c, &group, /*wants_member=*/false, on_summary, request);
 }

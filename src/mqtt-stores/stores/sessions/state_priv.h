@@ -4,6 +4,7 @@
 #pragma once
 
 #include "base/list.h"
+#include "base/map.h"
 #include "net/loop.h"
 
 struct stores_verify {
@@ -12,6 +13,13 @@ struct stores_verify {
     struct net_timer retry_timer, refuted_timer;
     struct net_timer round_timer; /* compares all sessions in turn */
     size_t round_cursor;          /* position of the current round in stores_client.live_sessions */
+};
+
+struct stores_group_checks {
+    struct list waiting; /* the queues that may have to end, each once (group_end.c) */
+    struct map by_name;  /* the same */
+    unsigned running_count;
+    struct net_timer timer;
 };
 
 struct stores_purge_progress {

@@ -81,7 +81,7 @@ static void query_state(struct stores_client *c, const struct stores_live_sessio
     q->attach_seq = live->attach_seq;
     q->op.is_query = true;
     inbox_key(&q->op.key, live->tenant, live->client);
-    inbox_query_state(&q->op.bytes, live->tenant, live->client);
+    inbox_query_brief_state(&q->op.bytes, live->tenant, live->client);
     c->verify.query_count++;
     stores_op_send(&q->op);
 }

@@ -15,7 +15,7 @@
 #include "cluster/cluster.h"
 #include "dist/dist.h"
 #include "inbox/group.h"
-#include "stores/sessions/group_priv.h"
+#include "stores/sessions/group_end_priv.h"
 #include "stores/core/op_priv.h"
 #include "stores/upkeep/orphan_progress_priv.h"
 #include "stores/core/process_priv.h"

@@ -422,6 +422,60 @@ START_TEST(split_index_matches_both_halves)
 }
 END_TEST
 
+static struct dist_summary summary_read(struct fixture *w, const struct dist_route *group,
+                                        bool wants_member, struct buf *reply)
+{
+    struct buf q = {0};
+    struct dist_summary s;
+    reply->n = 0;
+    dist_query_summary(&q, group, wants_member);
+    ck_assert_int_eq(replica_query(&w->r, 0, buf_str(&q), reply), 0);
+    ck_assert(dist_reply_summary(buf_str(reply), &s));
+    ck_assert_uint_lt(reply->n, 100);
+    buf_deinit(&q);
+    return s;
+}
+
+/* Three members are in one group, and the others in a second one. Only the last has QoS 1. */
+START_TEST(summary_describes_only_its_group)
+{
+    enum { COUNT = 2 * DIST_MEMBER_SAMPLE_SIZE };
+    struct fixture w;
+    char name[16];
+    fixture_open(&w);
+    for (int i = 1; i <= COUNT; i++) {
+        snprintf(name, sizeof name, "c%d", i);
+        struct dist_route r = route_inbox("t", "all", name, 1);
+        r.share = DIST_SHARE_UNORDERED;
+        r.group = i <= 3 ? STR("small") : STR("large");
+        r.options = i == COUNT;
+        must(add_route(&w, &r, 0) == 0);
+    }
+
+    struct buf reply = {0};
+    struct dist_route group = {.tenant = STR("t"),
+                               .filter = STR("all"),
+                               .share = DIST_SHARE_UNORDERED,
+                               .group = STR("small")};
+    struct dist_summary s = summary_read(&w, &group, /*wants_member=*/true, &reply);
+    ck_assert(s.member_count == 3 && !s.has_acknowledging);
+    ck_str(s.persistent.client, STR("c1"));
+    ck_str(s.persistent.group, STR("small"));
+
+    group.group = STR("large");
+    s = summary_read(&w, &group, /*wants_member=*/false, &reply);
+    ck_assert(s.member_count == DIST_MEMBER_SAMPLE_SIZE && s.has_acknowledging);
+    ck_assert_uint_eq(s.persistent.kind, 0);
+
+    group.share = DIST_SHARE_ORDERED;
+    s = summary_read(&w, &group, /*wants_member=*/true, &reply);
+    ck_assert(s.member_count == 0 && !s.has_acknowledging && s.persistent.kind == 0);
+
+    buf_deinit(&reply);
+    fixture_close(&w);
+}
+END_TEST
+
 Suite *dist_suite(void)
 {
     Suite *s = suite_create("dist machine");
@@ -430,6 +484,7 @@ Suite *dist_suite(void)
     tcase_add_test(t, route_commands);
     tcase_add_test(t, match_of_a_large_filter_is_short);
     tcase_add_test(t, sample_of_a_large_group_has_an_acknowledging_member);
+    tcase_add_test(t, summary_describes_only_its_group);
     tcase_add_test(t, routes_of_dead_nodes_are_collected);
     tcase_add_loop_test(t, replicas_agree, 0, 4);
     tcase_add_test(t, local_routes_survive_the_removal_of_their_range);

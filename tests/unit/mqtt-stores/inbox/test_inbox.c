@@ -620,6 +620,14 @@ START_TEST(state_query)
     ck_str(s.user, STR("user"));
     ck_assert(inbox_effect_filter(&s.filters, &sub));
     ck_str(sub.filter, STR("a/+"));
+
+    w.query.n = reply.n = 0;
+    inbox_query_brief_state(&w.query, STR("t"), STR("c"));
+    ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&w.query), &reply), 0);
+    ck_assert(inbox_reply_state(buf_str(&reply), &s));
+    ck_assert(s.incarnation == ref.incarnation && s.sub_count == 1 && s.has_will);
+    ck_assert_uint_eq(s.filters.n + s.will.n, 0);
+
     w.query.n = reply.n = 0;
     inbox_query_state(&w.query, STR("t"), STR("nobody"));
     ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&w.query), &reply), 0);

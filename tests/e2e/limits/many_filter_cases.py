@@ -1,0 +1,41 @@
+"""Sessions with very many filters or groups cost in proportion to them.  SPDX-License-Identifier: Apache-2.0"""
+from api import api_node, wait_detached
+from clients import PERSISTENT, connected
+from nodes import rss
+from waiting import assert_equal
+
+MIB = 1 << 20
+
+
+def groups(count, qos):
+    return [("$share/%s/jobs" % str(number).ljust(100, "g"), qos) for number in range(count)]
+
+
+def assert_growth(n, before, mib_max):
+    growth = (rss(n, "VmHWM") - before) // MIB
+    assert growth < mib_max, growth
+
+
+def test_node_starts_with_many_idle_groups(w):
+    """A new leader asks of each group whether the session of a member still exists."""
+    n, n.api = api_node(w, data=True)
+    before = rss(n)
+    c = connected(n, "worker", **PERSISTENT)
+    assert_equal(set(c.subscribe(*groups(2000, 1))), {1})
+    c.disconnect(wait=True)
+    wait_detached(n.api, "worker")
+
+    n.terminate()
+    n.start().wait_ready()
+    assert_equal(connected(n).publish("jobs", "job", 1), 0)
+    assert_growth(n, before, 100)
+
+
+def test_members_with_qos0_do_not_read_the_other_groups(w):
+    """Each of them asks whether its group has a member that acknowledges."""
+    n = w.node(data=True).start().wait_ready()
+    before = rss(n)
+    c = connected(n, "viewer", **PERSISTENT)
+    assert_equal(set(c.subscribe(*groups(4000, 0))), {0})
+    assert_equal(connected(n).publish("other", "x", 1), 0x10)
+    assert_growth(n, before, 100)
