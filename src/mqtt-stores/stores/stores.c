@@ -23,6 +23,7 @@
 #include "stores/retained/limit_priv.h"
 #include "stores/reroute.h"
 #include "stores/routes/audit_priv.h"
+#include "stores/routes/ended_priv.h"
 #include "stores/core/stores_priv.h"
 #include "stores/queues/survey_priv.h"
 #include "stores/sessions/verify_priv.h"
@@ -257,6 +258,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         stores_group_checks_init(c);
         stores_orphans_init(c);
         stores_purge_progress_init(c);
+        stores_ended_init(c);
         stores_route_audit_init(c);
         stores_survey_init(c);
         stores_verify_init(c);
@@ -316,6 +318,7 @@ struct stores *stores_free(struct stores *s)
         stores_group_checks_deinit(c);
         stores_orphans_deinit(c);
         stores_purge_progress_deinit(c);
+        stores_ended_deinit(c);
         stores_route_audit_deinit(c);
         stores_survey_deinit(c);
         stores_verify_deinit(c);

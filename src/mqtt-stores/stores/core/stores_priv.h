@@ -43,7 +43,7 @@ struct stores_client {
         latest_subs; /* subscriptions that wait for the inbox, one per route (sessions/session.c) */
     struct map
         route_additions; /* those in progress that no removal has overtaken (routes/route.c) */
-    size_t route_removal_count; /* in progress (routes/route.c) */
+    struct stores_ended ended;
     /* A shared subscription has lost a member, so its queue may have to end. */
     void (*on_group_route_removed)(struct stores_client *c, const struct dist_route *r);
     struct map retained_usage; /* struct stores_retained_usage by tenant (retained/limit.c) */

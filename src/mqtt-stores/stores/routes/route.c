@@ -55,13 +55,33 @@ static void overtake_additions(const struct route_op *removal)
     }
 }
 
+static bool is_persistent_removal(const struct route_op *request)
+{
+    return !request->is_add && request->route.kind == DIST_KIND_INBOX;
+}
+
+static size_t removal_bytes(const struct route_op *request)
+{
+    return sizeof *request + request->op.bytes.n;
+}
+
+/* The routes of ended sessions wait for this room (ended.c). */
+static void removal_end(const struct route_op *request)
+{
+    struct stores_client *c = request->op.client;
+    c->ended.removal_bytes -= removal_bytes(request);
+    if (!list_empty(&c->ended.waiting) && !c->stores->is_stopping)
+        net_timer_set_by(c->net, &c->ended.timer, net_loop_now(c->net) + 1);
+}
+
 static void route_end(struct route_op *request, enum outcome outcome)
 {
     stores_done *done = request->done;
     void *arg = request->arg;
     if (request->is_add && !request->is_overtaken)
         map_del(&request->op.client->route_additions, route_hash(request), request);
-    request->op.client->route_removal_count -= !request->is_add;
+    if (is_persistent_removal(request))
+        removal_end(request);
     if (outcome == OUTCOME_OK && !request->is_add && request->route.share != DIST_SHARE_NONE)
         request->op.client->on_group_route_removed(request->op.client, &request->route);
     net_timer_del(request->op.client->net, &request->check_timer);
@@ -209,10 +229,12 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
         map_put(&c->route_additions, route_hash(request), request);
         dist_command_add(&request->op.bytes, r, member_max);
     } else {
-        c->route_removal_count++;
         overtake_additions(request);
         dist_command_del(&request->op.bytes, r);
     }
+
+    if (is_persistent_removal(request))
+        c->ended.removal_bytes += removal_bytes(request);
     stores_op_send(&request->op);
 }
 

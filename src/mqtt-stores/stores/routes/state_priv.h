@@ -18,6 +18,13 @@ struct stores_large_matches {
     bool is_reading;
 };
 
+struct stores_ended {
+    struct list waiting; /* ended sessions that still have routes */
+    size_t waiting_bytes;
+    size_t removal_bytes;   /* of the removals of persistent routes in progress (route.c) */
+    struct net_timer timer; /* is set when one of them ends */
+};
+
 struct stores_route_audit {
     struct net_timer timer;
     struct buf cursor;      /* the key at which the next page begins */

@@ -19,10 +19,9 @@
 #include "stores/sessions/live_priv.h"
 #include "stores/sessions/purge_progress_priv.h"
 #include "stores/sessions/push_priv.h"
+#include "stores/routes/ended_priv.h"
 #include "stores/routes/route_priv.h"
 #include "stores/core/stores_priv.h"
-
-#define ROUTE_REMOVALS_MAX 10000u
 
 /* of the QoS 0 messages that wait for an attach on one loop; further ones are dropped */
 #define DEFERRED_BYTES_MAX 8388608u
@@ -130,31 +129,19 @@ static void publish_will(struct stores *s, unsigned loop, const struct inbox_eff
     s->conf.host.will(s->conf.host.arg, loop, &will);
 }
 
-/* Removes the routes of an ended session, or adds the missing ones of a session. The time of the effect is
- * later than that of each of its routes. */
-static void change_session_routes(struct stores *s, unsigned loop, const struct inbox_effect *e)
+/* Adds the missing routes of a session. The time of the effect is later than that of each of its routes. */
+static void add_session_routes(struct stores *s, unsigned loop, const struct inbox_effect *e)
 {
-    struct stores_client *c = &s->client[loop];
-
-    /* Sessions end faster than their routes go.  The audit finds those that are left out here. */
-    if (e->kind == INBOX_EFFECT_GONE && c->route_removal_count > ROUTE_REMOVALS_MAX &&
-        !inbox_is_group(e->client) && stores_can(c, FORMAT_CAN_ROUTE_AUDITS))
-        return;
-
+    struct inbox_ref session = {e->tenant, e->client, e->incarnation, 0};
     struct str rest = e->rest;
     struct inbox_sub sub;
     while (inbox_effect_filter(&rest, &sub)) {
         struct dist_route route;
-        if (!stores_route_of_sub(&(struct inbox_ref){e->tenant, e->client, e->incarnation, 0}, &sub,
-                                 &route))
+        if (!stores_route_of_sub(&session, &sub, &route) || stores_index_has_route(s, &route))
             continue;
-        if (e->kind == INBOX_EFFECT_ROUTES && stores_index_has_route(s, &route))
-            continue;
+
         route.incarnation = e->hlc;
-        if (e->kind == INBOX_EFFECT_ROUTES)
-            stores_dist_route_add(c, &route, /*member_max=*/0, NULL, NULL);
-        else
-            stores_dist_route_del(c, &route, NULL, NULL);
+        stores_dist_route_add(&s->client[loop], &route, /*member_max=*/0, NULL, NULL);
     }
 }
 
@@ -192,8 +179,10 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
         publish_will(s, r->loop, &e);
         break;
     case INBOX_EFFECT_GONE:
+        stores_ended_add(&s->client[r->loop], &e);
+        break;
     case INBOX_EFFECT_ROUTES:
-        change_session_routes(s, r->loop, &e);
+        add_session_routes(s, r->loop, &e);
         break;
     case INBOX_EFFECT_DROPPED:
         report_dropped(s, r->loop, &e);

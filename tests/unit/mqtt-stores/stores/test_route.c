@@ -28,6 +28,36 @@ START_TEST(addition_does_not_wait_for_a_route_that_is_removed)
 }
 END_TEST
 
+static uint64_t route_count(void)
+{
+    return dist_index_tenant_size(stores_index(stores), TENANT);
+}
+
+/* Each turn of a loop applies what has been proposed in the turn before. */
+START_TEST(routes_of_an_ended_session_go_in_several_turns)
+{
+    enum { COUNT = 2000 };
+    struct answer a;
+    struct stores_session s = attach(1, false, &a);
+    for (unsigned i = 0; i < COUNT; i++) {
+        char text[1024];
+        struct stores_sub sub = {.options = 1, .sub_max = COUNT};
+        snprintf(text, sizeof text, "%01000u", i);
+        ck_assert_int_eq(codec_topic_filter_parse(str_of(text), NULL, &sub.filter), 0);
+        CALL_AND_WAIT(a, stores_sub(client[1], &s, &sub, answer_done, &a));
+    }
+    ck_assert_uint_eq(route_count(), COUNT);
+
+    stores_delete_session(client[1], &s, NULL, NULL);
+    usec_t end = net_clock_now() + WAIT_USEC;
+    for (uint64_t count = COUNT; count > 0; count = route_count()) {
+        ck_assert(net_clock_now() < end);
+        turn();
+        ck_assert_uint_lt(count - route_count(), COUNT / 2);
+    }
+}
+END_TEST
+
 TCase *test_case_routes(void)
 {
     TCase *t = tcase_create("routes");
@@ -35,5 +65,6 @@ TCase *test_case_routes(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, route_matches_after_its_acknowledgement);
     tcase_add_loop_test(t, addition_does_not_wait_for_a_route_that_is_removed, 0, 2);
+    tcase_add_test(t, routes_of_an_ended_session_go_in_several_turns);
     return t;
 }
