@@ -234,6 +234,9 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
 
 /* ---- inbox: persistent sessions ---- */
 
+/* True: the tables are gone, so a callback must not begin further requests. */
+bool stores_is_stopping(const struct stores_client *c);
+
 /* Tells whether all nodes know this feature. */
 bool stores_can(const struct stores_client *c, enum format_feature feature);
 /* Switches to a later format for good. Call it on any loop. */

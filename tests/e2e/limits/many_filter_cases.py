@@ -1,5 +1,6 @@
 """Sessions with very many filters or groups cost in proportion to them.  SPDX-License-Identifier: Apache-2.0"""
 from api import api_node, wait_detached
+from case_runner import slow
 from clients import PERSISTENT, connected
 from nodes import rss
 from waiting import assert_equal
@@ -39,3 +40,14 @@ def test_members_with_qos0_do_not_read_the_other_groups(w):
     assert_equal(set(c.subscribe(*groups(4000, 0))), {0})
     assert_equal(connected(n).publish("other", "x", 1), 0x10)
     assert_growth(n, before, 100)
+
+
+@slow("writes 100 MB")
+def test_long_identifier_is_not_copied_for_all_filters_at_once(w):
+    """The routes and the rows that wait for the disk have the identifier too."""
+    n = w.node(data=True).start().wait_ready()
+    before = rss(n)
+    c = connected(n, "x" * 65000, **PERSISTENT)
+    assert_equal(set(c.subscribe(*[("filter/%d" % number, 1) for number in range(600)])), {1})
+    assert_equal(c.publish("other", "follows the retained messages", 1), 0x10)
+    assert_growth(n, before, 200)

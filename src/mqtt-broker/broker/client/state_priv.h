@@ -22,7 +22,7 @@ struct broker_client_conn {
     uint32_t requested_bytes;         /* the same for SUBSCRIBE and UNSUBSCRIBE */
     uint64_t connected_ms;            /* wall clock at CONNACK, since 1970 */
     uint64_t published_total;         /* messages from the client */
-    uint32_t unfinished_filter_bytes; /* of its requests in progress (subscribe.c) */
+    uint64_t unfinished_filter_bytes; /* of its requests in progress (subscribe.c) */
     uint32_t sub_count;               /* of subs and shared */
     uint32_t stored_sub_count;        /* added to its inbox on this connection, for the gauge */
     uint32_t detach_expiry_sec;       /* after its end: expiry interval of the session */

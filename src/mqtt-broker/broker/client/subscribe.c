@@ -316,6 +316,8 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
         s->item[i].spelling = text_append(&text, f->spelling);
         s->item[i].work_bytes =
             (uint32_t)f->text.n + (s->item[i].is_shared ? SHARED_FILTER_BYTES : FILTER_BYTES);
+        if (session_is_persistent(c->session)) /* each command and route repeats the identifier */
+            s->item[i].work_bytes += (uint32_t)session_client_id(c->session).n;
         c->client.unfinished_filter_bytes += s->item[i].work_bytes;
     }
     broker_conn_packet_begin(c);

@@ -8,10 +8,14 @@
 /* What all replays of a connection share, mainly the topics of live messages that were delivered
  * meanwhile. */
 struct broker_overtaken {
-    uint32_t refs;       /* SUBSCRIBE packets and filters that still read retained messages */
-    uint32_t replays;    /* retained messages on their way through the inbox */
-    uint64_t bytes;      /* of the retained messages stored since the inbox was empty */
-    uint32_t read_count; /* pages that are being read */
+    uint32_t refs;           /* SUBSCRIBE packets and filters that still read retained messages */
+    uint32_t replays;        /* retained messages on their way through the inbox */
+    uint64_t bytes;          /* of the retained messages stored since the inbox was empty */
+    uint32_t read_count;     /* pages that are being read */
+    struct list unstarted;   /* the replays whose first page waits for those in progress */
+    size_t first_page_bytes; /* of those in progress */
+    enum outcome first_page_outcome; /* a failure to read one; the waiting ones then fail too */
+    bool is_starting;
     bool has_later_page; /* a page other than a first one is in progress */
     /* Stored messages below these numbers were queued before the SUBSCRIBE. */
     uint64_t backlog_seq, qos0_backlog_seq;

@@ -36,11 +36,13 @@
 #define QUEUED_BYTES_MAX ((size_t)1 << 20) /* of retained messages in the queue of a connection */
 #define STORED_MAX 1000 /* retained messages in an inbox that the session has not got yet */
 #define RETRY_USEC (500 * USEC_MSEC)
-#define MSG_OVERHEAD 256 /* more than the inbox adds to the texts of a message */
+#define FIRST_PAGES_BYTES_MAX (256u << 10) /* of first_page_bytes, for one connection */
+#define MSG_OVERHEAD 256                   /* more than the inbox adds to the texts of a message */
 
 /* The retained messages that one new subscription has still to get. */
 struct broker_retained {
     struct broker_retained *next;
+    struct list link; /* in broker_overtaken.unstarted */
     struct broker_conn *conn;
     struct str_owned filter;
     struct broker_retained_sub sub;
@@ -53,9 +55,10 @@ struct broker_retained {
     /* the QoS and the cost of the next message, as far as they are known */
     uint8_t next_qos;
     size_t next_cost;
-    struct page {          /* the one in progress */
-        struct buf after;  /* the position behind it */
-        struct map topics; /* of the messages that are handled; kept if the page fails */
+    size_t first_page_bytes; /* of the requests for that page */
+    struct page {            /* the one in progress */
+        struct buf after;    /* the position behind it */
+        struct map topics;   /* of the messages that are handled; kept if the page fails */
         uint32_t steps_left;
         bool is_last, has_failed;
     } page;
@@ -95,6 +98,7 @@ static void overtaken_ref(struct broker_conn *c)
     if (!c->deliver.overtaken) {
         c->deliver.overtaken = mem_new(sizeof *c->deliver.overtaken);
         net_timer_init(&c->deliver.overtaken->retry_timer, on_retry_timer, c);
+        list_init(&c->deliver.overtaken->unstarted);
         overtaken_restart(c);
     }
     c->deliver.overtaken->refs++;
@@ -302,11 +306,18 @@ static bool has_room_for_page(const struct broker_retained *r)
 
 /* ---- one page ---- */
 
+static void start_first_pages(struct broker_conn *c);
+
 static void page_end(struct broker_retained *r)
 {
     struct broker_conn *c = r->conn;
-    if (!r->is_first)
+    if (r->is_first) {
+        c->deliver.overtaken->first_page_bytes -= r->first_page_bytes;
+        start_first_pages(c);
+    } else {
         c->deliver.overtaken->has_later_page = false;
+    }
+
     r->is_first = false;
     if (!c->is_open || r->is_cancelled || (r->is_complete && !r->page.has_failed)) {
         retained_free(r);
@@ -510,6 +521,8 @@ static void on_page(void *arg, const struct stores_retained *page)
         broker_report(c, EVENT_MATCH_RETAIN_ERROR, "");
     else if (page->msg_count && is_first && c->is_open)
         broker_report(c, EVENT_RETAIN_MSG_MATCHED, "");
+    if (is_first && page->outcome != OUTCOME_OK)
+        c->deliver.overtaken->first_page_outcome = page->outcome;
     c->deliver.overtaken->read_count--;
     r->page.steps_left = 1;
     r->page.has_failed = page->outcome != OUTCOME_OK || !is_wanted;
@@ -523,13 +536,46 @@ static void on_page(void *arg, const struct stores_retained *page)
     broker_conn_unref(c);
 }
 
+/* The page counts as being read from now on, even if its query has to wait. */
+static void page_begin(struct broker_retained *r)
+{
+    broker_conn_ref(r->conn);
+    r->conn->deliver.overtaken->read_count++;
+}
+
 static void request_page(struct broker_retained *r)
 {
     struct broker_conn *c = r->conn;
-    broker_conn_ref(c);
-    c->deliver.overtaken->read_count++;
     stores_retain_match(c->loop->stores, c->tenant->name.view, r->filter.view, buf_str(&r->after),
                         page_max(r), on_page, r);
+}
+
+/* A SUBSCRIBE may have ten thousand filters. Their pages would all come in one turn, and each would
+ * save its position with a command that repeats the client identifier. */
+static void start_first_pages(struct broker_conn *c)
+{
+    struct broker_overtaken *o = c->deliver.overtaken;
+    if (o->is_starting)
+        return;
+
+    o->is_starting = true;
+    while (!list_empty(&o->unstarted) && o->first_page_bytes < FIRST_PAGES_BYTES_MAX) {
+        struct broker_retained *r =
+            container_of(list_pop_front(&o->unstarted), struct broker_retained, link);
+        o->first_page_bytes += r->first_page_bytes;
+        if (stores_is_stopping(c->loop->stores))
+            o->first_page_outcome = OUTCOME_E_STOPPED;
+
+        /* Otherwise the client would wait for one timeout after the other. */
+        if (o->first_page_outcome != OUTCOME_OK)
+            on_page(r, &(struct stores_retained){.outcome = o->first_page_outcome});
+        else
+            request_page(r);
+    }
+    o->is_starting = false;
+
+    if (list_empty(&o->unstarted))
+        o->first_page_outcome = OUTCOME_OK;
 }
 
 /* ---- functions for other files ---- */
@@ -552,7 +598,13 @@ void broker_retained_begin(struct broker_conn *c, struct str_owned filter,
     broker_count(c->loop, c->tenant, METRIC_RETAIN_MATCH, 1);
     c->deliver.retained_first_pages++;
     broker_conn_packet_begin(c);
-    request_page(r);
+    page_begin(r);
+
+    r->first_page_bytes = sizeof *r + filter.view.n;
+    if (r->is_stored)
+        r->first_page_bytes += session_client_id(c->session).n;
+    list_push_back(&c->deliver.overtaken->unstarted, &r->link);
+    start_first_pages(c);
 }
 
 void broker_retained_skip(struct broker_conn *c, struct str filter)
@@ -596,6 +648,7 @@ void broker_retained_continue(struct broker_conn *c)
         broker_conn_packet_begin(c);
         save_position(r);
     } else {
+        page_begin(r);
         request_page(r);
     }
 }

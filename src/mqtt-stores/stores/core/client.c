@@ -64,6 +64,11 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
                : STORES_INDEX_BEHIND;
 }
 
+bool stores_is_stopping(const struct stores_client *c)
+{
+    return c->stores->is_stopping;
+}
+
 bool stores_can(const struct stores_client *c, enum format_feature feature)
 {
     struct cluster_view **views = c->stores->conf.cluster_view;

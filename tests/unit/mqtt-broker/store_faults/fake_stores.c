@@ -455,6 +455,12 @@ void fake_stores_enable_long_queues(struct stores *s)
     s->has_long_queues = true;
 }
 
+bool stores_is_stopping(const struct stores_client *c)
+{
+    (void)c;
+    return false;
+}
+
 bool stores_can(const struct stores_client *c, enum format_feature feature)
 {
     return c->stores.has_long_queues || format_needs[feature].format < FORMAT_RECORDED;
