@@ -246,7 +246,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         c->stores = s;
         c->loop = i;
         c->net = conf->loop[i];
-        list_init(&c->retrying);
+        stores_ops_init(c);
         stores_large_matches_init(c);
         list_init(&c->numbered_inserts);
         c->directory = directory_loop_get(s->directory, i);
@@ -280,8 +280,10 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
 
 void stores_end_broadcasts(struct stores *s)
 {
-    for (unsigned i = 0; s != NULL && i < s->conf.loop_count; i++)
+    for (unsigned i = 0; s != NULL && i < s->conf.loop_count; i++) {
+        stores_ops_end_postponing(&s->client[i]);
         stores_broadcasts_stop(&s->client[i]);
+    }
 }
 
 void stores_stop(struct stores *s)

@@ -84,6 +84,49 @@ bool stores_op_retry_forever(struct stores_op *op)
     return true;
 }
 
+bool stores_op_postpone(struct stores_op *op, void (*resume)(struct stores_op *op))
+{
+    struct stores_client *c = op->client;
+    if (!c->may_postpone || !net_loop_is_turn_long(c->net))
+        return false;
+
+    op->resume = resume;
+    list_push_back(&c->postponed, &op->retrying);
+    net_timer_set_by(c->net, &c->postponed_timer, net_loop_now(c->net) + 1);
+    return true;
+}
+
+/* The postponed operations get a time of their own, so that they advance on a loop that is always busy. */
+static void on_postponed_timer(void *arg, usec_t now)
+{
+    struct stores_client *c = arg;
+    usec_t until = net_loop_turn_usec(c->net) + NET_LOOP_LONG_TURN_USEC;
+    while (!list_empty(&c->postponed) && net_loop_turn_usec(c->net) < until) {
+        struct stores_op *op =
+            container_of(list_pop_front(&c->postponed), struct stores_op, retrying);
+        op->resume(op);
+    }
+
+    if (!list_empty(&c->postponed))
+        net_timer_set_by(c->net, &c->postponed_timer, now + 1);
+}
+
+void stores_ops_end_postponing(struct stores_client *c)
+{
+    c->may_postpone = false;
+    net_timer_del(c->net, &c->postponed_timer);
+    list_pop_each (op, &c->postponed, struct stores_op, retrying)
+        op->resume(op);
+}
+
+void stores_ops_init(struct stores_client *c)
+{
+    c->may_postpone = true;
+    list_init(&c->retrying);
+    list_init(&c->postponed);
+    net_timer_init(&c->postponed_timer, on_postponed_timer, c);
+}
+
 /* Fails the operations that stores_op_retry_forever has scheduled, as the node is stopping. */
 void stores_ops_stop(struct stores_client *c)
 {

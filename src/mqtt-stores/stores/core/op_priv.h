@@ -32,7 +32,8 @@ struct stores_op {
     struct buf last_key;       /* commands: kv_proposal.last */
     struct buf bytes;          /* the command or request */
     struct net_timer resend_timer;
-    struct list retrying; /* in stores_client.retrying while it waits to be repeated */
+    struct list retrying; /* in stores_client.retrying or .postponed while it waits there */
+    void (*resume)(struct stores_op *op); /* of stores_op_postpone */
     void (*end)(struct stores_op *op, enum outcome outcome, const struct kv_reply *reply);
 };
 
@@ -60,6 +61,13 @@ void stores_op_send_again(struct stores_op *op);
  * there is no leader for long. Call it only from end(). Returns false if the process is stopping;
  * then free the request. */
 must_use bool stores_op_retry_forever(struct stores_op *op);
+
+/* If this turn of the loop is long already, returns true and calls resume in a later one. */
+must_use bool stores_op_postpone(struct stores_op *op, void (*resume)(struct stores_op *op));
+/* Resumes all postponed requests, and postpones no further ones. Call it while the tables still exist. */
+void stores_ops_end_postponing(struct stores_client *c);
+
+void stores_ops_init(struct stores_client *c);
 /* Ends the requests that wait to be repeated. */
 void stores_ops_stop(struct stores_client *c);
 

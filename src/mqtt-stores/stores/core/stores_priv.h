@@ -50,8 +50,11 @@ struct stores_client {
     struct kv_client *kv[STORES_TABLE_COUNT];
     struct stores_local_routes local_routes;
     struct stores_large_matches large_matches;
-    struct list led_inboxes;      /* core/led.c */
-    struct list retrying;         /* struct stores_op that are repeated without a deadline */
+    struct list led_inboxes; /* core/led.c */
+    struct list retrying;    /* struct stores_op that are repeated without a deadline */
+    struct list postponed;   /* struct stores_op that wait for a later turn */
+    struct net_timer postponed_timer;
+    bool may_postpone;
     struct list numbered_inserts; /* those in progress, oldest first (messages/insert.c) */
     uint64_t last_insert_number;
     struct stores_broadcasts broadcasts;

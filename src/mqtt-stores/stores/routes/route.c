@@ -212,6 +212,16 @@ static void on_command_reply(struct stores_op *op, enum outcome outcome,
     }
 }
 
+static void removal_send(struct stores_op *op)
+{
+    struct route_op *request = container_of(op, struct route_op, op);
+    dist_command_begin(&op->bytes);
+    dist_command_del(&op->bytes, &request->route);
+    if (is_persistent_removal(request))
+        op->client->ended.removal_bytes += removal_bytes(request);
+    stores_op_send(op);
+}
+
 /* Proposes the addition or removal of a route to its range. Copies the route. */
 static void route_send(struct stores_client *c, const struct dist_route *r, bool is_add,
                        uint32_t member_max, stores_done *done, void *arg)
@@ -224,18 +234,20 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
     request->is_add = is_add;
     net_timer_init(&request->check_timer, wait_for_index, request);
     dist_key(&request->op.key, r->tenant, r->filter);
-    dist_command_begin(&request->op.bytes);
+
     if (is_add) {
         map_put(&c->route_additions, route_hash(request), request);
+        dist_command_begin(&request->op.bytes);
         dist_command_add(&request->op.bytes, r, member_max);
-    } else {
-        overtake_additions(request);
-        dist_command_del(&request->op.bytes, r);
+        stores_op_send(&request->op);
+        return;
     }
 
-    if (is_persistent_removal(request))
-        c->ended.removal_bytes += removal_bytes(request);
-    stores_op_send(&request->op);
+    /* A clean session ends with ten thousand filters. A later addition may pass these removals, as it has
+     * a higher incarnation. That of a persistent session may have the same. */
+    overtake_additions(request);
+    if (r->kind == DIST_KIND_INBOX || !stores_op_postpone(&request->op, removal_send))
+        removal_send(&request->op);
 }
 
 void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, uint32_t member_max,

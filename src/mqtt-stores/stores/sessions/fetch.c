@@ -177,6 +177,19 @@ static void fetch_deliver(struct stores_fetch *fetch)
     fetch_end(fetch, ok && !cursor.is_bad ? OUTCOME_OK : OUTCOME_E_INVALID);
 }
 
+static void on_resumed(struct stores_op *op)
+{
+    fetch_deliver(container_of(op, struct stores_fetch, op));
+}
+
+/* Payloads from the cache need no memory, so nothing limits how many of them the fetches of one turn
+ * have. But when a fleet returns, each connection encodes them anew. */
+static void deliver_soon(struct stores_fetch *fetch)
+{
+    if (fetch->payload_count == 0 || !stores_op_postpone(&fetch->op, on_resumed))
+        fetch_deliver(fetch);
+}
+
 /* Counts a finished query for a shared message. The last one ends the fetch. */
 static void pending_done(struct stores_fetch *fetch)
 {
@@ -187,7 +200,7 @@ static void pending_done(struct stores_fetch *fetch)
     else if (fetch->refused_bytes > 0)
         fetch_restart(fetch, fetch->refused_bytes);
     else
-        fetch_deliver(fetch);
+        deliver_soon(fetch);
 }
 
 /* The reply has the payloads in their order. Those before its last one that it lacks are gone. */
