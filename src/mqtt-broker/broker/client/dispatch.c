@@ -379,7 +379,7 @@ static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_pack
     return session_publish_must_wait(c->session, packet) || broker_backpressure_must_wait(c) ||
            broker_order_must_wait(c, packet->type) || broker_order_must_wait_for_wills(c, packet) ||
            broker_access_must_wait(c, packet) ||
-           broker_admission_must_wait(c, packet->len, c->client.published_total == 0);
+           broker_admission_must_wait(c, packet, c->client.published_total == 0);
 }
 
 static inline void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *packet,

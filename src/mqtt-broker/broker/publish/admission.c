@@ -12,6 +12,7 @@
 #include "broker/publish/estimate_priv.h"
 #include "broker/publish/publishing_priv.h"
 #include "broker/publish/slowed_priv.h"
+#include "codec/cursor.h"
 #include "net/pace.h"
 
 /* The work for a message and for each of its queues, as bytes of payload that take as long. */
@@ -19,6 +20,8 @@
 #define RECEIVER_COST 128u
 #define RECEIVER_BYTES 64u            /* of memory, while a broadcast lists a receiver */
 #define BROADCAST_COST_MAX (1u << 20) /* of a publisher whose next message is still read */
+/* One broadcast is charged for so many at most, or it alone would shut out the light flows. */
+#define CHARGED_RECEIVERS_MAX (GATE_UNFINISHED_MAX / 2 / RECEIVER_COST)
 #define STORES_WINDOW_MIN (64u << 10)
 #define LINKS_WINDOW_MIN (1u << 20)
 #define LINKS_HORIZON_USEC (150 * USEC_MSEC) /* more than a round trip between distant sites */
@@ -81,17 +84,42 @@ static bool must_ask(const struct broker_conn *c, enum broker_gate gate, bool is
     return g->unfinished > 4 * (uint64_t)GATE_UNFINISHED_MAX;
 }
 
-bool broker_admission_is_blocked(struct broker_conn *c, size_t bytes, bool is_first)
+/* The cost of the receivers, if the gate of the stores lets only light flows pass; otherwise 0.
+ *
+ * A thousand phones each send a few bytes for a fleet. As light flows they would use up the last room
+ * of the gate, and shut out the clients for which it is meant. */
+static uint64_t audience_cost(struct broker_conn *c, const struct codec_mqtt_packet *publish)
+{
+    if (c->loop->publish.admission.gate[BROKER_GATE_STORES].unfinished < GATE_UNFINISHED_MAX)
+        return 0;
+
+    struct codec_cursor body = codec_cursor_of(publish->body);
+    uint16_t topic_len = codec_cursor_u16(&body);
+    struct codec_msg msg = {.topic = codec_cursor_bytes(&body, topic_len)};
+    if (body.bad)
+        return 0;
+
+    struct broker_publishing p = {.loop = c->loop, .tenant = c->tenant, .msg = &msg};
+    size_t receiver_count = broker_estimate_receivers(&p);
+    return receiver_count > STORES_STEP_RECEIVERS ? receiver_count * RECEIVER_COST : 0;
+}
+
+bool broker_admission_is_blocked(struct broker_conn *c, const struct codec_mqtt_packet *publish,
+                                 bool is_first)
 {
     struct broker_loop *l = c->loop;
     struct broker_admission *a = &l->publish.admission;
     if (broker_admission_is_waiting(c))
         return true;
+
     for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT && c->is_open; gate++) {
-        if (!must_ask(c, gate, is_first) ||
-            gate_ask(&a->gate[gate], group_of(l, c->tenant, gate), flow_ensure(c, gate),
-                     bytes + MESSAGE_COST, broker_loop_now(l)))
+        uint64_t audience = gate == BROKER_GATE_STORES ? audience_cost(c, publish) : 0;
+        if (audience == 0 && !must_ask(c, gate, is_first))
             continue;
+        if (gate_ask(&a->gate[gate], group_of(l, c->tenant, gate), flow_ensure(c, gate),
+                     publish->len + MESSAGE_COST + audience, broker_loop_now(l)))
+            continue;
+
         broker_slowed_wait_begin(c->publish.flows, gate);
         broker_count(l, c->tenant, METRIC_READ_PAUSED, 1);
         net_loop_defer(l->net, &a->turns);
@@ -286,15 +314,22 @@ void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t 
         (void)flow_ensure(c, BROKER_GATE_STORES);
 
     /* The stores count its receivers from now on, or the caller plans them again. */
+    bool is_planned = w->planned_bytes > 0;
     broker_admission_plan_broadcast(w, /*receiver_count=*/0);
 
     /* If thousands of clients each send a broadcast, only the gate can stop them. */
     bool is_further_publisher = !c || c->publish.flows->broadcast_cost == w->broadcast_cost;
-    if (is_further_publisher &&
-        stores_has_broadcast_backlog(p->loop->stores, p->loop->publish.admission.planned_bytes))
-        broker_admission_charge(p, BROKER_GATE_STORES, ticket, receiver_count);
-    else
+    bool must_charge =
+        is_further_publisher &&
+        stores_has_broadcast_backlog(p->loop->stores, p->loop->publish.admission.planned_bytes);
+
+    /* A planned one was charged when it began to wait, or was below the backlog. After an election
+     * dozens go on together, and a second charge would close the gate for everybody. */
+    if (!must_charge)
         broker_admission_finish(p->loop, p->tenant, BROKER_GATE_STORES, ticket);
+    else if (!is_planned)
+        broker_admission_charge(p, BROKER_GATE_STORES, ticket,
+                                usec_min(receiver_count, CHARGED_RECEIVERS_MAX));
     if (!c)
         return;
 

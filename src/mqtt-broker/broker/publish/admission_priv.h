@@ -19,13 +19,16 @@ static inline bool broker_admission_is_idle(const struct broker_loop *l)
     return gate_is_idle(&gate[BROKER_GATE_STORES]) && gate_is_idle(&gate[BROKER_GATE_LINKS]);
 }
 
-/* Tells whether a PUBLISH of this size must stay unread. The turn of c then resumes its reading. */
-bool broker_admission_is_blocked(struct broker_conn *c, size_t bytes, bool is_first);
-static inline bool broker_admission_must_wait(struct broker_conn *c, size_t bytes, bool is_first)
+/* Tells whether this PUBLISH must stay unread. The turn of c then resumes its reading. */
+bool broker_admission_is_blocked(struct broker_conn *c, const struct codec_mqtt_packet *publish,
+                                 bool is_first);
+static inline bool broker_admission_must_wait(struct broker_conn *c,
+                                              const struct codec_mqtt_packet *publish,
+                                              bool is_first)
 {
     if (c->publish.flows && unlikely(c->publish.flows->broadcast_cost > 0))
-        return broker_admission_is_blocked(c, bytes, is_first);
-    return !broker_admission_is_idle(c->loop) && broker_admission_is_blocked(c, bytes, is_first);
+        return broker_admission_is_blocked(c, publish, is_first);
+    return !broker_admission_is_idle(c->loop) && broker_admission_is_blocked(c, publish, is_first);
 }
 bool broker_admission_is_waiting(const struct broker_conn *c);
 
