@@ -158,8 +158,8 @@ struct stores_conf {
 /* Returns 0 or -errno. With kv: call it before kv_start. */
 must_use int stores_new(const struct stores_conf *conf, struct stores **out);
 
-/* Fails the broadcasts that still have steps to send. Call it just before kv is freed: a publisher
- * that has left detaches its session when its last message ends. NULL is allowed. */
+/* Fails the broadcasts that still have steps to send, and resumes postponed requests. Call it just before
+ * kv is freed: a publisher that has left detaches its session when its last message ends. NULL is allowed. */
 void stores_end_broadcasts(struct stores *s);
 
 /* Ends all callbacks, as the host is freed next. Call it after the loops have stopped and kv has

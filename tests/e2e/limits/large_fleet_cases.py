@@ -8,7 +8,7 @@ import time
 from accounts import account_cluster, assert_disconnected, login
 from api import admin_request, api_get, api_node, wait_detached
 from case_runner import slow
-from clients import PERSISTENT, connected
+from clients import PERSISTENT, connected, subscribed
 from clusters import disable_balancer, pause, place_replicas, ready_cluster, split, wait_ready
 from ctl import checked_output, ctl, ctl_path
 from fleets import FAST_CONNECTS, store_fleet
@@ -85,6 +85,26 @@ def test_waiting_broadcasts_are_charged_for_their_receivers(w):
 @slow("a cluster with a hanging node")
 def test_waiting_broadcasts_are_charged_at_a_node_without_the_index(w):
     check_waiting_broadcasts(w, index_voters=1)
+
+
+@slow("a cluster with a hanging node")
+def test_small_broadcasts_of_many_clients_leave_room_for_light_ones(w):
+    nodes = ready_cluster(w, 3)
+    place_replicas(nodes, "retain.store", voters=1, learners=0)
+    keeper, _, (n, _) = roles(nodes, "retain.store")
+    store_fleet(n.port, "all", 10000)
+    phones = [connected(n) for _ in range(800)]
+    watcher = subscribed(n, "status", 0)
+
+    pause([keeper])  # each retained message now waits before its match
+    for phone in phones:
+        phone.publish("all", "offline", 0, retain=True, wait=False)
+    time.sleep(.5)
+
+    connected(n).publish("status", "light", 0, wait=False)
+    assert watcher.expect(PUBLISH).payload == b"light"
+    assert "QOS0_DIST_ERROR" not in log_of(n), "it has waited until the broadcasts failed"
+    keeper.kill()
 
 
 def test_merge_waits_for_a_backup(w):

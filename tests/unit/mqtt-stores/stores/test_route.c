@@ -58,6 +58,25 @@ START_TEST(routes_of_an_ended_session_go_in_several_turns)
 }
 END_TEST
 
+/* As when a clean session ends with many filters, and another one subscribes to one of them. */
+START_TEST(removal_in_a_long_turn_waits_and_spares_a_later_route)
+{
+    struct answer added, removed = {0};
+    struct stores_route r = {.tenant = TENANT, .filter = STR("a/+")};
+    CALL_AND_WAIT(added, stores_route_add(client[0], &r, answer_done, &added));
+
+    while (!net_loop_is_turn_long(loop[0]))
+        (void)net_clock_now();
+    stores_route_del(client[0], &r, answer_done, &removed);
+    ck_assert(!list_empty(&client[0]->postponed));
+
+    CALL_AND_WAIT(added, stores_route_add(client[0], &r, answer_done, &added));
+    wait_for(&removed);
+    ck_assert_int_eq(removed.outcome, OUTCOME_OK);
+    ck_assert_uint_eq(match_count(STR("a/b")), 1);
+}
+END_TEST
+
 TCase *test_case_routes(void)
 {
     TCase *t = tcase_create("routes");
@@ -66,5 +85,6 @@ TCase *test_case_routes(void)
     tcase_add_test(t, route_matches_after_its_acknowledgement);
     tcase_add_loop_test(t, addition_does_not_wait_for_a_route_that_is_removed, 0, 2);
     tcase_add_test(t, routes_of_an_ended_session_go_in_several_turns);
+    tcase_add_test(t, removal_in_a_long_turn_waits_and_spares_a_later_route);
     return t;
 }
