@@ -199,6 +199,8 @@ uint64_t dist_index_tenant_size(const struct dist_index *index, struct str tenan
  * beyond that, by its long names or many levels. Only the texts of r count. */
 #define DIST_ROUTE_ORDINARY_BYTES 1024u
 uint64_t dist_route_extra_bytes(const struct dist_route *r);
+/* Each ordered group adds this once, for the 256 lanes of its queue. */
+#define DIST_ORDERED_GROUP_BYTES (28u << 10)
 /* The sums for all routes, and for those of a tenant. Any thread, inside a read section. */
 uint64_t dist_index_extra_bytes(const struct dist_index *index);
 uint64_t dist_index_tenant_extra_bytes(const struct dist_index *index, struct str tenant);

@@ -332,11 +332,14 @@ uint64_t dist_route_extra_bytes(const struct dist_route *r)
     return bytes > DIST_ROUTE_ORDINARY_BYTES ? bytes - DIST_ROUTE_ORDINARY_BYTES : 0;
 }
 
-/* Call it after a change of r. size_before: that of the tenant. */
+/* Call it after a change of r. before: the counts of the tenant. */
 static void extra_bytes_update(struct dist_index *index, struct dist_tenant *t,
-                               const struct dist_route *r, uint64_t size_before)
+                               const struct dist_route *r, const struct dist_tenant_stat *before)
 {
-    uint64_t change = (t->stat.routes + t->stat.members - size_before) * dist_route_extra_bytes(r);
+    uint64_t route_change = t->stat.routes + t->stat.members - before->routes - before->members;
+    uint64_t change = route_change * dist_route_extra_bytes(r);
+    if (r->share == DIST_SHARE_ORDERED)
+        change += (t->stat.groups - before->groups) * DIST_ORDERED_GROUP_BYTES;
     if (likely(change == 0))
         return;
     atomic_fetch_add_explicit(&t->extra_bytes, change, memory_order_relaxed);
@@ -352,13 +355,13 @@ int dist_index_add(struct dist_index *index, uint32_t owner, const struct dist_r
         r->kind == DIST_KIND_INBOX ? NULL : node_lookup(index, &r->node, r->epoch, true);
     struct dist_tenant *t = dist_tenant_ensure(index, r->tenant);
     struct dist_filter *f = dist_filter_ensure(index, t, r->filter);
-    uint64_t size_before = t->stat.routes + t->stat.members;
+    struct dist_tenant_stat before = t->stat;
     int result = r->share == DIST_SHARE_NONE ? add_unshared(index, t, f, owner, r, node)
                                              : add_member(index, t, f, owner, r, node, member_max);
     if (result != 0)
         return result;
 
-    extra_bytes_update(index, t, r, size_before);
+    extra_bytes_update(index, t, r, &before);
     dist_index_commit(index);
     return 0;
 }
@@ -386,13 +389,13 @@ int dist_index_remove(struct dist_index *index, uint32_t owner, const struct dis
     if (f == NULL || (node == NULL && r->kind != DIST_KIND_INBOX))
         return DIST_E_NONE;
 
-    uint64_t size_before = t->stat.routes + t->stat.members;
+    struct dist_tenant_stat before = t->stat;
     int result = r->share == DIST_SHARE_NONE ? del_unshared(index, t, f, owner, r, node)
                                              : del_member(index, t, f, owner, r, node);
     if (result != 0)
         return result;
 
-    extra_bytes_update(index, t, r, size_before);
+    extra_bytes_update(index, t, r, &before);
     (void)dist_filter_remove_if_unused(index, t, f);
     dist_index_commit(index);
     if (is_lost && index->conf.lost != NULL && dist_route_is_local(index, r))

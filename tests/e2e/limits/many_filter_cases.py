@@ -49,3 +49,13 @@ def test_long_identifier_is_not_copied_for_all_filters_at_once(w):
     assert_equal(set(c.subscribe(*[("filter", 1)] * 1000)), {1})
     assert_equal(c.publish("other", "follows the retained messages", 1), 0x10)
     assert_growth(n, before, 150)
+
+
+def test_ordered_groups_count_with_their_lanes(w):
+    n = w.node(config='memory_max = "64M";', data=True).start().wait_ready()
+    filters = [("$oshare/%d/jobs" % number, 1) for number in range(2000)]
+    codes = connected(n, "first", **PERSISTENT).subscribe(*filters)
+    assert_equal(set(codes), {1, 0x97})
+
+    # A further member needs no lanes.
+    assert_equal(connected(n, "second", **PERSISTENT).subscribe(filters[0]), [1])

@@ -681,10 +681,23 @@ static void subscribe_queue(struct broker_conn *c, struct filter_item *item)
         queue_filter_checked(item, OUTCOME_OK, /*is_too_narrow=*/false);
 }
 
+static bool is_new_ordered_group(const struct broker_conn *c, const struct codec_topic_filter *f)
+{
+    if (f->kind != CODEC_TOPIC_OSHARE)
+        return false;
+
+    const struct dist_index *index = c->loop->routes;
+    const struct dist_filter *entry = dist_index_find(index, c->tenant->name.view, f->filter);
+    return dist_group_find(index, entry, DIST_SHARE_ORDERED, f->group) == NULL;
+}
+
 static void subscribe_start(struct broker_conn *c, struct filter_item *item,
                             const struct session_sub *in)
 {
     uint64_t extra_bytes = broker_quota_extra_bytes(c, &in->filter);
+    if (is_new_ordered_group(c, &in->filter))
+        extra_bytes += DIST_ORDERED_GROUP_BYTES;
+
     if (extra_bytes > 0 && !broker_quota_admit_extra_bytes(c, &in->filter, extra_bytes)) {
         subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
     } else if (item->is_queue) {
