@@ -1,8 +1,13 @@
 """Sessions with very many filters or groups cost in proportion to them.  SPDX-License-Identifier: Apache-2.0"""
 from api import api_node, wait_detached
+from case_runner import slow
 from clients import PERSISTENT, connected
+from clusters import disable_balancer
+from ctl import ctl
 from nodes import rss
-from waiting import assert_equal
+from ranges import move_leaders
+from releases import PREVIOUS, old_cluster, restart_with
+from waiting import assert_equal, until
 
 MIB = 1 << 20
 
@@ -59,3 +64,22 @@ def test_ordered_groups_count_with_their_lanes(w):
 
     # A further member needs no lanes.
     assert_equal(connected(n, "second", **PERSISTENT).subscribe(filters[0]), [1])
+
+
+@slow("needs release 0.3.0")
+def test_queue_ends_while_an_older_node_leads_the_routes(w):
+    """That leader refuses the query for the summary of a group."""
+    (old, new, _), ports = old_cluster(w, commit=PREVIOUS)
+    old.api, new.api = ports[:2]
+    restart_with(new, w.args.broker)
+    for store, leader in ("dist.worker", old), ("inbox.store", new):
+        disable_balancer(ports, store, "RangeLeaderBalancer")
+        move_leaders(leader, store)
+
+    group = "$share/workers/jobs"
+    worker = connected(new, "worker", **PERSISTENT)
+    assert_equal(worker.subscribe((group, 1)), [1])
+    assert "workers" in ctl(w, new, "queue", "list")[1]
+
+    worker.unsubscribe(group)
+    until(lambda: "workers" not in ctl(w, new, "queue", "list")[1])
