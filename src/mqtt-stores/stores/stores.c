@@ -10,7 +10,7 @@
 #include "stores/accounts/accounts_priv.h"
 #include "stores/upkeep/census_priv.h"
 #include "stores/upkeep/disk_budget_priv.h"
-#include "stores/sessions/group_priv.h"
+#include "stores/sessions/group_end_priv.h"
 #include "stores/messages/insert_priv.h"
 #include "stores/core/led_priv.h"
 #include "stores/sessions/live_priv.h"
@@ -24,6 +24,7 @@
 #include "stores/retained/limit_priv.h"
 #include "stores/reroute.h"
 #include "stores/routes/audit_priv.h"
+#include "stores/routes/ended_priv.h"
 #include "stores/core/stores_priv.h"
 #include "stores/queues/survey_priv.h"
 #include "stores/sessions/verify_priv.h"
@@ -247,7 +248,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         c->stores = s;
         c->loop = i;
         c->net = conf->loop[i];
-        list_init(&c->retrying);
+        stores_ops_init(c);
         stores_large_matches_init(c);
         list_init(&c->numbered_inserts);
         c->directory = directory_loop_get(s->directory, i);
@@ -256,8 +257,10 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         stores_admission_init(c);
         stores_broadcasts_init(c);
         stores_payload_cache_init(c);
+        stores_group_checks_init(c);
         stores_orphans_init(c);
         stores_purge_progress_init(c);
+        stores_ended_init(c);
         stores_route_audit_init(c);
         stores_survey_init(c);
         stores_verify_init(c);
@@ -280,8 +283,10 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
 
 void stores_end_broadcasts(struct stores *s)
 {
-    for (unsigned i = 0; s != NULL && i < s->conf.loop_count; i++)
+    for (unsigned i = 0; s != NULL && i < s->conf.loop_count; i++) {
+        stores_ops_end_postponing(&s->client[i]);
         stores_broadcasts_stop(&s->client[i]);
+    }
 }
 
 void stores_stop(struct stores *s)
@@ -315,8 +320,10 @@ struct stores *stores_free(struct stores *s)
         stores_payload_cache_clear(c);
         stores_admission_stop(c);
         stores_led_deinit(c);
+        stores_group_checks_deinit(c);
         stores_orphans_deinit(c);
         stores_purge_progress_deinit(c);
+        stores_ended_deinit(c);
         stores_route_audit_deinit(c);
         stores_survey_deinit(c);
         stores_verify_deinit(c);

@@ -165,8 +165,8 @@ struct stores_conf {
 /* Returns 0 or -errno. With kv: call it before kv_start. */
 must_use int stores_new(const struct stores_conf *conf, struct stores **out);
 
-/* Fails the broadcasts that still have steps to send. Call it just before kv is freed: a publisher
- * that has left detaches its session when its last message ends. NULL is allowed. */
+/* Fails the broadcasts that still have steps to send, and resumes postponed requests. Call it just before
+ * kv is freed: a publisher that has left detaches its session when its last message ends. NULL is allowed. */
 void stores_end_broadcasts(struct stores *s);
 
 /* Ends all callbacks, as the host is freed next. Call it after the loops have stopped and kv has
@@ -240,6 +240,9 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
                       void *arg);
 
 /* ---- inbox: persistent sessions ---- */
+
+/* True: the tables are gone, so a callback must not begin further requests. */
+bool stores_is_stopping(const struct stores_client *c);
 
 /* Tells whether all nodes know this feature. */
 bool stores_can(const struct stores_client *c, enum format_feature feature);

@@ -29,6 +29,7 @@ struct stores_client {
     struct net_loop *net;
     struct directory_loop *directory;
     struct stores_admission admission;
+    struct stores_group_checks group_checks;
     struct stores_orphans orphans;
     struct stores_purge_progress purge_progress;
     struct stores_route_audit route_audit;
@@ -44,15 +45,18 @@ struct stores_client {
         latest_subs; /* subscriptions that wait for the inbox, one per route (sessions/session.c) */
     struct map
         route_additions; /* those in progress that no removal has overtaken (routes/route.c) */
-    size_t route_removal_count; /* in progress (routes/route.c) */
+    struct stores_ended ended;
     /* A shared subscription has lost a member, so its queue may have to end. */
     void (*on_group_route_removed)(struct stores_client *c, const struct dist_route *r);
     struct map retained_usage; /* struct stores_retained_usage by tenant (retained/limit.c) */
     struct kv_client *kv[STORES_TABLE_COUNT];
     struct stores_local_routes local_routes;
     struct stores_large_matches large_matches;
-    struct list led_inboxes;      /* core/led.c */
-    struct list retrying;         /* struct stores_op that are repeated without a deadline */
+    struct list led_inboxes; /* core/led.c */
+    struct list retrying;    /* struct stores_op that are repeated without a deadline */
+    struct list postponed;   /* struct stores_op that wait for a later turn */
+    struct net_timer postponed_timer;
+    bool may_postpone;
     struct list numbered_inserts; /* those in progress, oldest first (messages/insert.c) */
     uint64_t last_insert_number;
     struct stores_broadcasts broadcasts;

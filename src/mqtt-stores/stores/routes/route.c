@@ -55,13 +55,33 @@ static void overtake_additions(const struct route_op *removal)
     }
 }
 
+static bool is_persistent_removal(const struct route_op *request)
+{
+    return !request->is_add && request->route.kind == DIST_KIND_INBOX;
+}
+
+static size_t removal_bytes(const struct route_op *request)
+{
+    return sizeof *request + request->op.bytes.n;
+}
+
+/* The routes of ended sessions wait for this room (ended.c). */
+static void removal_end(const struct route_op *request)
+{
+    struct stores_client *c = request->op.client;
+    c->ended.removal_bytes -= removal_bytes(request);
+    if (!list_empty(&c->ended.waiting) && !c->stores->is_stopping)
+        net_timer_set_by(c->net, &c->ended.timer, net_loop_now(c->net) + 1);
+}
+
 static void route_end(struct route_op *request, enum outcome outcome)
 {
     stores_done *done = request->done;
     void *arg = request->arg;
     if (request->is_add && !request->is_overtaken)
         map_del(&request->op.client->route_additions, route_hash(request), request);
-    request->op.client->route_removal_count -= !request->is_add;
+    if (is_persistent_removal(request))
+        removal_end(request);
     if (outcome == OUTCOME_OK && !request->is_add && request->route.share != DIST_SHARE_NONE)
         request->op.client->on_group_route_removed(request->op.client, &request->route);
     net_timer_del(request->op.client->net, &request->check_timer);
@@ -192,6 +212,16 @@ static void on_command_reply(struct stores_op *op, enum outcome outcome,
     }
 }
 
+static void removal_send(struct stores_op *op)
+{
+    struct route_op *request = container_of(op, struct route_op, op);
+    dist_command_begin(&op->bytes);
+    dist_command_del(&op->bytes, &request->route);
+    if (is_persistent_removal(request))
+        op->client->ended.removal_bytes += removal_bytes(request);
+    stores_op_send(op);
+}
+
 /* Proposes the addition or removal of a route to its range. Copies the route. */
 static void route_send(struct stores_client *c, const struct dist_route *r, bool is_add,
                        uint32_t member_max, stores_done *done, void *arg)
@@ -204,16 +234,20 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
     request->is_add = is_add;
     net_timer_init(&request->check_timer, wait_for_index, request);
     dist_key(&request->op.key, r->tenant, r->filter);
-    dist_command_begin(&request->op.bytes);
+
     if (is_add) {
         map_put(&c->route_additions, route_hash(request), request);
+        dist_command_begin(&request->op.bytes);
         dist_command_add(&request->op.bytes, r, member_max);
-    } else {
-        c->route_removal_count++;
-        overtake_additions(request);
-        dist_command_del(&request->op.bytes, r);
+        stores_op_send(&request->op);
+        return;
     }
-    stores_op_send(&request->op);
+
+    /* A clean session ends with ten thousand filters. A later addition may pass these removals, as it has
+     * a higher incarnation. That of a persistent session may have the same. */
+    overtake_additions(request);
+    if (r->kind == DIST_KIND_INBOX || !stores_op_postpone(&request->op, removal_send))
+        removal_send(&request->op);
 }
 
 void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, uint32_t member_max,
@@ -326,4 +360,10 @@ bool stores_route_of_sub(const struct inbox_ref *session, const struct inbox_sub
         .sub_id = sub->sub_id,
     };
     return true;
+}
+
+bool stores_route_of_group(struct str tenant, struct str queue, struct dist_route *out)
+{
+    struct inbox_sub sub = {.filter = str_view(queue.p + 1, queue.n - 1)};
+    return stores_route_of_sub(&(struct inbox_ref){.tenant = tenant, .client = STR("")}, &sub, out);
 }
