@@ -195,10 +195,14 @@ bool kv_client_route_would_overtake(const struct kv_client *c, struct kv_client_
 static void set_leader(struct kv_client *c, struct kv_client_route *r, const struct uuid *leader,
                        uint64_t term)
 {
+    bool is_news = !uuid_eq(&r->info.leader, leader) || r->info.term != term;
     r->info.leader = *leader;
     r->info.term = term;
     kv_client_resend_to_leader(c, r);
-    kv_client_requests_resend_to_leader(c, r);
+
+    /* Each of thousands of queries can bring the same redirect, and this visits all of them. */
+    if (is_news)
+        kv_client_requests_resend_to_leader(c, r);
 }
 
 static bool is_led_here(const struct kv_client *c, const struct kv_client_route *r)

@@ -1,7 +1,9 @@
 """Networks that pass some packets but not the work, narrow lines, and a frozen subscriber.  SPDX-License-Identifier: Apache-2.0"""
 import contextlib
+import itertools
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from broken_network import BrokenNetwork, find_host
 from case_runner import slow
@@ -213,6 +215,33 @@ def test_gossip_without_datagrams_raises_an_alarm(w):
             assert_equal(checks.alarm(scaled(30)), [])
             assert_equal(checks.alarms, {"gossip_blocked"})
             assert_equal(checks.service(scaled(3)), [])
+
+
+def test_camera_with_qos_0_is_slowed_on_narrow_lines(w):
+    """Its node would have to send 80 Mbit/s. The camera waits and loses no picture, and other devices pass."""
+    with three_sites(w) as (n, (_, source, target)):
+        camera, viewer, dashboard, count = n.client(source), n.client(target), n.client(target), 300
+        devices = [n.client(source) for _ in range(8)]  # some share the event loop of the camera
+        assert_equal(viewer.subscribe(("video", 0)) + dashboard.subscribe(("readings", 1)), [0, 1])
+
+        def film():
+            for number in range(count):
+                camera.publish("video", b"%03d" % number + os.urandom(100 * 1000))
+                time.sleep(0.01)
+
+        def watch():
+            return [int(viewer.expect(PUBLISH).payload[:3]) for _ in range(count)]
+
+        with ThreadPoolExecutor(2) as pool:
+            filming, watching = pool.submit(film), pool.submit(watch)
+            for device in itertools.takewhile(lambda _: not watching.done(), itertools.cycle(devices)):
+                began = time.monotonic()
+                device.publish("readings", "x", 1)
+                dashboard.expect(PUBLISH)
+                assert time.monotonic() < began + scaled(3)
+                time.sleep(0.3)
+            filming.result()
+            assert_equal(watching.result(), list(range(count)))
 
 
 def test_large_message_of_qos_0_passes_narrow_lines(w):

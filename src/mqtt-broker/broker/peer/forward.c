@@ -185,8 +185,9 @@ static void waiters_end(struct broker_forward *f, uint64_t last_number)
  * it for much longer. */
 static bool may_slow_publishers(const struct broker_forward *f)
 {
-    usec_t until = usec_max(f->narrow_until, f->progress_at + BURST_USEC);
-    return f->state == FORWARD_FLOWING && broker_loop_now(f->loop) < until && must_wait(f);
+    usec_t now = broker_loop_now(f->loop);
+    bool is_in_burst = f->state == FORWARD_FLOWING && now < f->progress_at + BURST_USEC;
+    return (now < f->narrow_until || is_in_burst) && must_wait(f) && !seems_dead(f);
 }
 
 static void mark_broken(struct broker_forward *f)
