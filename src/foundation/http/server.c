@@ -116,6 +116,15 @@ static void request_free(struct http_request *q)
     mem_free(q);
 }
 
+/* Makes libevent return after the events of its present poll.  It would poll again for as long as it has
+ * postponed callbacks, which clients with pipelined requests can keep up.  The timers and deferred calls
+ * of the loop would wait, and a new connection would be read before on_adopt. */
+static void keep_turn_short(struct http_server *h)
+{
+    net_loop_begin_turn(h->loop);
+    must(event_base_loopexit(net_loop_event_base(h->loop), NULL) == 0);
+}
+
 /* ---- connections ---- */
 
 static struct conn *first_conn(const struct list *list)
@@ -521,7 +530,7 @@ static struct bufferevent *tls_bufferevent_new(struct event_base *base, const st
 static struct bufferevent *on_accept(struct event_base *base, void *arg)
 {
     struct http_server *h = arg;
-    net_loop_begin_turn(h->loop);
+    keep_turn_short(h);
     struct bufferevent *b = h->conf.tls ? tls_bufferevent_new(base, h)
                                         : bufferevent_socket_new(base, -1, BEV_OPT_CLOSE_ON_FREE);
     must(b != NULL);
@@ -571,7 +580,7 @@ static const char *request_fault(const struct evhttp_request *ev)
 static void on_request(struct evhttp_request *ev, void *arg)
 {
     struct http_server *h = arg;
-    net_loop_begin_turn(h->loop);
+    keep_turn_short(h);
     const struct evhttp_uri *uri = evhttp_request_get_evhttp_uri(ev);
     const char *path = uri ? evhttp_uri_get_path(uri) : NULL;
     struct conn *c = find_waiting_conn(h, evhttp_request_get_connection(ev));

@@ -123,3 +123,18 @@ def test_strangers_share_little_memory(w):
         retry(lambda: assert_open_count(strangers, most), 5)
         assert api_request(port, "GET", "/readyz")[0] == 200
     assert raw_request(port, b"GET /readyz HTTP/1.0\r\n" + b"a:\r\n" * 3000 + b"\r\n") == (400, "a request has at most 2048 headers")
+
+
+def test_new_connections_beside_many_with_pipelined_requests(w):
+    """With more than 32 of these, libevent postpones some callbacks and polls again in the same turn."""
+    _, port = api_node(w)
+    request = b"GET /healthz HTTP/1.1\r\n" + HOST + b"\r\n"
+    strangers = []
+    for _ in range(200):
+        strangers.append(socket.create_connection(("127.0.0.1", port), DEADLINE))
+    for _ in range(10):
+        for s in strangers:
+            with contextlib.suppress(ConnectionError):
+                s.sendall(request * 40)
+        for _ in range(5):
+            assert api_request(port, "GET", "/readyz")[0] == 200
