@@ -54,8 +54,10 @@ struct net_handshakes {
 
 /* The state of stream_stranger.c. */
 struct net_strangers {
-    struct list large, small; /* net_stranger.link, in the order in which they give way */
-    uint64_t bytes, bytes_max;
+    struct net_stranger_group {
+        struct list members; /* net_stranger.link, in the order in which they give way */
+        uint64_t bytes, bytes_max;
+    } large, small;
     struct net_defer displace;
 };
 

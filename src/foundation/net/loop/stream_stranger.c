@@ -1,12 +1,13 @@
 /* Bounds the memory of clients that have not logged in.  SPDX-License-Identifier: Apache-2.0
  *
  * Anybody can open connections and send half a request on each.  Refusing new connections when these have
- * used up their memory would lock out the clients with a login too.  So the new one stays, and others
- * give way: first those with large buffers, and of these the oldest.  A real client is small, and
- * logs in before it gets old.
+ * used up their memory would lock out the clients with a login too.  So the new one stays, and the oldest
+ * gives way.  A real client is small, and logs in before it gets old.  Large and small strangers have
+ * separate bounds, so a few large ones cannot displace a fleet that is logging in.
  *
- * 1. loop->strangers.bytes is the sum of the charges of all strangers of the loop.
- * 2. A small stranger whose login is being checked is in no list.  It waits for us, and stays. */
+ * 1. The bytes of a group are the sum of those of its members.
+ * 2. A small stranger whose login is being checked is in no group.  It waits for us, and stays.
+ * 3. Only large strangers are charged to the budget, as a small connection is not after its login either. */
 #include "net/loop/stream_priv.h"
 
 #include <errno.h>
@@ -14,11 +15,13 @@
 #include "base/mem.h"
 
 #define BUDGET_DIVISOR 8u
-#define LOOP_BYTES_MIN                                                                             \
-    ((uint64_t)2 << 20)    /* some of the largest requests, however small the budget */
+/* Of a loop, however small the budget: some of the largest requests, or 700 devices with TLS. */
+#define LARGE_GROUP_BYTES_MIN ((uint64_t)2 << 20)
+#define SMALL_GROUP_BYTES_MIN ((uint64_t)16 << 20)
 #define STREAM_BYTES 2048u /* with the state of its owner */
 #define TLS_BYTES (20u << 10)
 #define LARGE_BYTES (16u << 10) /* of buffers */
+#define LARGE_REQUEST_BYTES (4u << 10)
 
 struct net_stranger {
     struct list link;
@@ -26,30 +29,49 @@ struct net_stranger {
     size_t loop_count;    /* that share the budget */
     size_t request_bytes; /* that the owner keeps */
     bool is_being_checked;
-    const struct list *queue; /* the list that has it; NULL: none */
+    struct net_stranger_group *group; /* NULL: none */
+    uint64_t bytes;                   /* in that group */
 };
 
-static void displace(void *arg)
+static void group_trim(struct net_stranger_group *group)
 {
-    struct net_strangers *all = arg;
-    while (all->bytes > all->bytes_max) {
-        struct list *queue = list_empty(&all->large) ? &all->small : &all->large;
-        struct net_stranger *oldest = list_first(queue, struct net_stranger, link);
-        if (!oldest)
-            return;
-
-        struct net_stream *s = oldest->stream;
+    while (group->bytes > group->bytes_max) {
+        struct net_stream *s = list_first(&group->members, struct net_stranger, link)->stream;
         if (s->extra)
             s->extra->refusal = NET_STREAM_DISPLACED_TEXT;
         net_stream_end(s, NET_STREAM_END_ERROR, NET_STREAM_E_DISPLACED);
     }
 }
 
+static void displace(void *arg)
+{
+    struct net_strangers *all = arg;
+    group_trim(&all->large);
+    group_trim(&all->small);
+}
+
 void net_strangers_init(struct net_loop *l)
 {
-    list_init(&l->strangers.large);
-    list_init(&l->strangers.small);
+    list_init(&l->strangers.large.members);
+    list_init(&l->strangers.small.members);
     net_defer_init(&l->strangers.displace, displace, &l->strangers);
+}
+
+/* A stranger that stays in its group keeps its place, however much it sends. */
+static void move_to(struct net_stranger *stranger, struct net_stranger_group *group, uint64_t bytes)
+{
+    if (stranger->group)
+        stranger->group->bytes -= stranger->bytes;
+    if (group)
+        group->bytes += bytes;
+    stranger->bytes = bytes;
+    if (stranger->group == group)
+        return;
+
+    list_del(&stranger->link);
+    stranger->group = group;
+    if (group)
+        list_push_back(&group->members, &stranger->link);
 }
 
 void net_stranger_begin(struct net_stream *s, size_t loop_count)
@@ -64,8 +86,7 @@ void net_stranger_end(struct net_stream *s)
 {
     if (!s->stranger)
         return;
-    s->loop->strangers.bytes -= s->charged;
-    list_del(&s->stranger->link);
+    move_to(s->stranger, NULL, 0);
     s->stranger = mem_free(s->stranger);
 }
 
@@ -78,39 +99,37 @@ void net_stream_set_login(struct net_stream *s, size_t request_bytes, bool is_be
     net_stream_update_charge(s);
 }
 
-/* A stranger that stays in its list keeps its place, however much it sends. */
-static void move_to(struct net_stranger *stranger, struct list *queue)
+static void join(struct net_stream *s, struct net_stranger_group *group, uint64_t bytes,
+                 uint64_t group_bytes_min)
 {
-    if (stranger->queue == queue)
-        return;
-    list_del(&stranger->link);
-    stranger->queue = queue;
-    if (queue)
-        list_push_back(queue, &stranger->link);
+    uint64_t share = budget_limit(s->budget) / BUDGET_DIVISOR / s->stranger->loop_count;
+    move_to(s->stranger, group, bytes);
+    group->bytes_max = usec_max(share, group_bytes_min);
+    if (group->bytes > group->bytes_max)
+        net_loop_defer(s->loop, &s->loop->strangers.displace);
 }
 
 uint64_t net_stranger_update(struct net_stream *s, uint64_t buffer_bytes)
 {
     struct net_strangers *all = &s->loop->strangers;
     struct net_stranger *stranger = s->stranger;
-    uint64_t bytes = 0;
 
     /* The number of TLS handshakes has its own bound, and a fleet may have to wait for them. */
     if (s->stage > NET_STREAM_CLOSING || s->stage == NET_STREAM_TLS) {
-        move_to(stranger, NULL);
-    } else {
-        bytes = buffer_bytes + stranger->request_bytes + (s->extra ? s->extra->head.cap : 0);
-        if (bytes > LARGE_BYTES)
-            move_to(stranger, &all->large);
-        else
-            move_to(stranger, stranger->is_being_checked ? NULL : &all->small);
-        bytes += STREAM_BYTES + (s->tls ? TLS_BYTES : 0);
+        move_to(stranger, NULL, 0);
+        return 0;
     }
 
-    all->bytes += bytes - s->charged;
-    all->bytes_max =
-        usec_max(budget_limit(s->budget) / BUDGET_DIVISOR / stranger->loop_count, LOOP_BYTES_MIN);
-    if (all->bytes > all->bytes_max)
-        net_loop_defer(s->loop, &all->displace);
-    return bytes;
+    uint64_t bytes = buffer_bytes + stranger->request_bytes + (s->extra ? s->extra->head.cap : 0);
+    if (bytes > LARGE_BYTES || stranger->request_bytes > LARGE_REQUEST_BYTES) {
+        join(s, &all->large, bytes, LARGE_GROUP_BYTES_MIN);
+        return bytes;
+    }
+
+    if (stranger->is_being_checked)
+        move_to(stranger, NULL, 0);
+    else
+        join(s, &all->small, bytes + STREAM_BYTES + (s->tls ? TLS_BYTES : 0),
+             SMALL_GROUP_BYTES_MIN);
+    return 0;
 }
