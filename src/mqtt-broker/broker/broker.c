@@ -19,6 +19,7 @@
 #include "broker/client/dispatch_priv.h"
 #include "broker/client/drain_priv.h"
 #include "broker/client/input_priv.h"
+#include "broker/client/subscribe_priv.h"
 #include "broker/client/intake_priv.h"
 #include "broker/client/lost_route_priv.h"
 #include "broker/client/move_pace_priv.h"
@@ -202,6 +203,7 @@ static void loop_init(struct broker *b, unsigned i)
     l->auth_files = b->conf.auth_files ? auth_files_ref(b->conf.auth_files) : NULL;
     broker_dispatch_init(l);
     broker_input_init(l);
+    broker_subscribe_init(l);
     broker_peer_init(l);
     broker_forward_init(l);
     broker_order_init(l);
@@ -355,6 +357,8 @@ struct broker *broker_free(struct broker *b)
     broker_move_pace_deinit(b);
     broker_intake_stop(b);
     b->sys = broker_sys_free(b->sys);
+    for (unsigned i = 0; i < b->loop_count; i++)
+        broker_subscribe_stop(&b->loop[i]);
     broker_clients_stop(b);
     broker_visit_stop(b);
     broker_login_sync_stop(b);

@@ -42,6 +42,8 @@ struct broker_client_loop {
         struct buf without_slice, after_slice;
         struct net_timer timer;
     } put_off;
+    struct list put_off_requests; /* these two: subscribe.c */
+    struct net_timer request_timer;
     uint64_t conn_id_last;
     uint64_t shared_last;                  /* number of the last shared subscription */
     struct map shared_subs;                /* by connection and text */

@@ -59,6 +59,7 @@ struct filter_item {
 
 /* A SUBSCRIBE or UNSUBSCRIBE in progress. */
 struct subscribe_request {
+    struct list link; /* in put_off_requests of the loop */
     struct broker_conn *conn;
     uint16_t packet_id;
     bool is_unsubscribe;
@@ -68,9 +69,10 @@ struct subscribe_request {
     uint64_t since_mark; /* of broker_retained_watch */
     uint32_t sub_id;
     uint32_t count, filters_left;
-    uint32_t next;          /* the first filter that start_filters has not looked at */
-    uint32_t started_bytes; /* of the filters that are started and have not ended */
-    size_t charged;         /* to the session */
+    uint32_t next;           /* the first filter that start_filters has not looked at */
+    uint32_t started_bytes;  /* of the filters that are started and have not ended */
+    size_t unfinished_bytes; /* of those that have not ended */
+    size_t charged;          /* to the session */
     bool is_starting;
     usec_t began;
     uint8_t *code;
@@ -233,6 +235,7 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
         broker_pending_end(c->loop, item->pending);
 
     c->client.unfinished_filter_bytes -= item->work_bytes;
+    s->unfinished_bytes -= item->work_bytes;
     if (item->is_started)
         s->started_bytes -= item->work_bytes;
     must(s->filters_left > 0);
@@ -319,6 +322,7 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
         if (session_is_persistent(c->session)) /* each command and route repeats the identifier */
             s->item[i].work_bytes += (uint32_t)session_client_id(c->session).n;
         c->client.unfinished_filter_bytes += s->item[i].work_bytes;
+        s->unfinished_bytes += s->item[i].work_bytes;
     }
     broker_conn_packet_begin(c);
     if (!is_unsubscribe)
@@ -793,6 +797,22 @@ static void start_filter(struct subscribe_request *s, struct filter_item *item)
         subscribe_start(c, item, &in);
 }
 
+/* Filters that need no store end at once, so the window does not limit them. They may wait for a later turn
+ * only while they fill it, because the next request of the client would overtake them otherwise. */
+static bool must_wait_for_turn(const struct subscribe_request *s)
+{
+    const struct broker_loop *l = s->conn->loop;
+    return s->unfinished_bytes - s->started_bytes >= BROKER_SUBSCRIBE_WINDOW_BYTES &&
+           !l->broker->is_stopping && net_loop_is_turn_long(l->net);
+}
+
+static void put_off(struct subscribe_request *s)
+{
+    struct broker_loop *l = s->conn->loop;
+    list_push_back(&l->client.put_off_requests, &s->link);
+    net_timer_set_by(l->net, &l->client.request_timer, broker_loop_now(l) + 1);
+}
+
 /* Ten thousand filters at once would become one entry of the log, which each node applies in one turn, and
  * their answers would come in one turn too. Answers the packet, and may free s, after the last filter. */
 static void start_filters(struct subscribe_request *s)
@@ -800,13 +820,45 @@ static void start_filters(struct subscribe_request *s)
     s->is_starting = true;
     while (s->next < s->count && s->started_bytes < BROKER_SUBSCRIBE_WINDOW_BYTES) {
         struct filter_item *item = &s->item[s->next++];
-        if (item->is_admitted)
-            start_filter(s, item);
+        if (!item->is_admitted)
+            continue;
+        start_filter(s, item);
+        if (must_wait_for_turn(s))
+            break;
     }
     s->is_starting = false;
 
     if (s->filters_left == 0)
         request_answer(s);
+    else if (s->started_bytes == 0) /* no answer of a store would continue it */
+        put_off(s);
+}
+
+static void on_request_timer(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    list_pop_each (s, &l->client.put_off_requests, struct subscribe_request, link) {
+        start_filters(s);
+        if (net_loop_is_turn_long(l->net))
+            break;
+    }
+    if (!list_empty(&l->client.put_off_requests))
+        net_timer_set_by(l->net, &l->client.request_timer, now + 1);
+}
+
+void broker_subscribe_init(struct broker_loop *l)
+{
+    list_init(&l->client.put_off_requests);
+    net_timer_init(&l->client.request_timer, on_request_timer, l);
+}
+
+void broker_subscribe_stop(struct broker_loop *l)
+{
+    list_pop_each (s, &l->client.put_off_requests, struct subscribe_request, link) {
+        s->has_failed = true;
+        start_filters(s);
+    }
+    net_timer_del(l->net, &l->client.request_timer);
 }
 
 static void unsubscribe_all(struct subscribe_request *s, const struct session_subscribe *in)

@@ -55,6 +55,10 @@ bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *
 void broker_subscribe(struct broker_conn *c, const struct session_subscribe *s);
 void broker_unsubscribe(struct broker_conn *c, const struct session_subscribe *s);
 
+void broker_subscribe_init(struct broker_loop *l);
+/* Fails the requests that wait for a later turn. The broker must be stopping. */
+void broker_subscribe_stop(struct broker_loop *l);
+
 /* The stores work on so many bytes of the filters of a connection at a time. */
 #define BROKER_SUBSCRIBE_WINDOW_BYTES (256u << 10)
 
