@@ -90,14 +90,16 @@ struct broker_tenant {
     struct budget memory; /* parent: the process */
     /* large packets that are being received, and those that memory has no room for (limit.c) */
     _Atomic uint32_t large_packet_count;
-    struct broker_rate extra_packets;
-    struct broker_tenant_shortage { /* loop 0 (shortage.c) */
-        usec_t full_since;          /* of `memory`; 0: it is not full */
+    _Atomic usec_t packet_waited_at; /* when a large packet last had to wait for memory */
+    struct broker_tenant_shortage {  /* loop 0 (shortage.c) */
+        usec_t full_since;           /* of `memory`; 0: it is not full */
         /* its largest client while memory was short, and when it was found; 0: never */
         struct str_owned largest_client;
         uint64_t largest_bytes;
         usec_t found_at;
-        usec_t ended_at; /* when one of its clients last had to give way; 0: never */
+        usec_t ended_at;                /* when one of its clients last had to give way; 0: never */
+        struct broker_stall_mark *mark; /* of stall.c, by conn_id */
+        size_t mark_count;
     } shortage;
     size_t loop_count;
     struct broker_tenant_loop *loop;

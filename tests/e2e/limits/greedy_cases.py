@@ -4,6 +4,7 @@ import contextlib
 import os
 import socket
 import threading
+import time
 
 from api import api_get, metrics_node
 from case_runner import slow
@@ -107,7 +108,7 @@ def test_unfinished_connects_give_way(w):
 
 # ---- memory of a tenant ----
 
-@slow("waits until memory has been full for 3 s")
+@slow("waits until the client has stalled for 5 s")
 def test_client_that_does_not_read_its_answers_gives_way(w):
     n, metric = two_tenants(w, "128M", 'maxMemory = "8M";')
     neighbour, pinger = connected_to(n.greedy), small_buffer_client(n.greedy)
@@ -135,7 +136,7 @@ def test_unread_answers_are_bounded_without_any_limit(w):
     assert top["largest"][0]["memoryBytes"] > 16 * MIB and top["largestTenants"][0]["tenantId"] == "default", top
 
 
-@slow("waits until memory has been full for 3 s")
+@slow("waits until the client has stalled for 5 s")
 def test_largest_client_gives_way_for_the_process(w):
     """All clients are of one tenant, and nothing has a limit of its own. Only the one that does not acknowledge ends."""
     n, metric = metrics_node(w, 'memory_max = "8M";\n')
@@ -166,6 +167,40 @@ def test_large_packets_take_turns(w):
             upload.join()
             assert c.expect(PUBACK, CLUSTER_TIMEOUT).reason < 0x80
     assert metric("mqtt_memory_ended_count_total") == 0
+
+
+def upload_slowly(c, payload, seconds):
+    body = text("pictures") + b"\0\1\0" + payload
+    packet, step = b"\x32" + varint(len(body)) + body, len(body) // (10 * seconds)
+    c.s.settimeout(CLUSTER_TIMEOUT)
+    for at in range(0, len(packet), step):
+        c.s.sendall(packet[at:at + step])
+        time.sleep(0.1)
+
+
+@slow("uploads for 9 s")
+def test_slow_upload_that_fills_the_memory_arrives(w):
+    n, metric = two_tenants(w, "256M", 'maxMemory = "8M";')
+    camera = connected_to(n.greedy, 5)
+    upload_slowly(camera, bytes(7500000), 9)
+    assert camera.expect(PUBACK).reason < 0x80
+    assert metric("mqtt_memory_ended_count_total") == 0
+
+
+@slow("waits until the upload has stalled for 5 s")
+def test_stalled_upload_gives_way_to_a_packet_that_waits(w):
+    """The memory is not full, and a smaller packet passes meanwhile."""
+    n, metric = two_tenants(w, "256M", 'maxMemory = "16M";')
+    stalled = [connected_to(n.greedy, 5, keepalive=0) for _ in range(2)]
+    camera = connected_to(n.greedy, 5)
+    for c in stalled:
+        c.raw(b"\x30" + varint(4 * MIB) + text("never") + bytes(4 * MIB - 100))
+    assert camera.publish("pictures", bytes(200000), 1) < 0x80
+    assert metric("mqtt_memory_ended_count_total") == 0
+
+    upload_slowly(camera, bytes(4 * MIB), 1)
+    assert camera.expect(PUBACK, CLUSTER_TIMEOUT).reason < 0x80
+    assert metric("mqtt_memory_ended_count_total") == 2
 
 
 def test_unfinished_packets_stay_within_the_memory_of_their_tenant(w):

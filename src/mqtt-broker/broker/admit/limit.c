@@ -7,7 +7,7 @@
  *
  * Memory: queued messages and buffers of connections are charged to the tenant and the process. As
  * memory fills up, publishers are slowed down (SLOWED), the largest queues lose their QoS 0
- * messages (SHED), and the largest clients are disconnected (FULL, shortage.c). The buffer of each
+ * messages (SHED), and large clients that stall are disconnected (FULL, shortage.c). The buffer of each
  * connection also shrinks, so that the rest of the memory serves clients that read.
  *
  * Connections: a client counts from its login on, so that strangers cannot use up a limit. A client
@@ -23,7 +23,7 @@
 #define READ_BURST_USEC (100 * USEC_MSEC) /* a connection may be ahead of the rate by this time */
 #define CHUNKS_PER_SEC 100 /* chunks per second of a connection with a limited rate */
 #define LARGE_CONNECT_BYTES 4096u
-#define EXTRA_PACKET_SEC 2u /* between two large packets of a tenant that memory has no room for */
+#define SMALL_PACKET_DIVISOR 16u /* a packet within this part of the free memory need not wait */
 
 static const struct {
     const char *why;
@@ -227,25 +227,39 @@ void broker_limit_refuse_login(struct broker_conn *c)
 
 /* ---- input ---- */
 
+static bool has_room_for_packet(const struct budget *b, size_t len)
+{
+    uint64_t free_bytes = usec_until(budget_used(b), budget_limit(b));
+    return budget_has_spare(b, len) || len <= free_bytes / SMALL_PACKET_DIVISOR;
+}
+
+/* The packets of other tenants do not hold up one with little memory. */
+static bool process_has_room_for_packet(const struct broker_conn *c, size_t len)
+{
+    const struct budget *all = &c->loop->broker->memory;
+    uint64_t used = budget_used(all);
+    bool is_light = budget_used(&c->tenant->memory) < used / BROKER_LIGHT_TENANT_DIVISOR;
+    return has_room_for_packet(all, len) ||
+           (is_light && len <= usec_until(used, budget_limit(all)) / 2);
+}
+
 /* Packets that are admitted can all be completed. If all connections read on, each would hold a part of
  * its packet, and none would free its memory. */
 bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len)
 {
     struct broker_tenant *t = c->tenant;
-    usec_t now = broker_loop_now(c->loop);
-    bool is_alone = atomic_load_explicit(&t->large_packet_count, memory_order_relaxed) == 0;
-    bool has_room = budget_has_spare_in_all(&t->memory, len) ||
-                    (is_alone && broker_limit_pressure_of(c) < BROKER_PRESSURE_FULL);
+    bool process_has_room = process_has_room_for_packet(c, len);
+    bool has_room = process_has_room && has_room_for_packet(&t->memory, len);
 
-    /* The packets before it may never be completed. The extra ones fill the memory until their clients
-     * must give way. */
-    if (!has_room) {
-        if (rate_delay(&t->extra_packets, now) > 0)
-            return false;
-        rate_take(&t->extra_packets, now, EXTRA_PACKET_SEC, /*per_sec=*/1);
-        broker_shortage_watch(c->loop);
+    /* One packet may be larger than all the room that a budget ever has. */
+    bool is_alone = atomic_load_explicit(&t->large_packet_count, memory_order_relaxed) == 0;
+    if (!has_room && (!is_alone || broker_limit_pressure_of(c) == BROKER_PRESSURE_FULL)) {
+        broker_shortage_note_waiting_packet(c, /*is_for_process=*/!process_has_room);
+        return false;
     }
 
+    if (!has_room)
+        broker_shortage_watch(c->loop);
     atomic_fetch_add_explicit(&t->large_packet_count, 1, memory_order_relaxed);
     return true;
 }

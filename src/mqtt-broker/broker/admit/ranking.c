@@ -32,6 +32,8 @@ static int largest_first(const void *a, const void *b)
     const struct broker_ranked *x = a, *y = b;
     if (x->bytes != y->bytes)
         return x->bytes < y->bytes ? 1 : -1;
+    if ((x->client_id.view.n == 0) != (y->client_id.view.n == 0))
+        return x->client_id.view.n == 0 ? 1 : -1;
     return (x->conn_id > y->conn_id) - (x->conn_id < y->conn_id);
 }
 
@@ -45,9 +47,18 @@ static void sort_and_trim(struct broker_ranking *r)
 
 static void add(struct broker_ranking *r, const struct broker_conn *c, uint64_t bytes)
 {
+    bool is_uploading = c->client.is_in_large_packet;
+    struct broker_ranked row = {.tenant = c->tenant,
+                                .conn_id = c->conn_id,
+                                .bytes = bytes,
+                                .position = is_uploading ? net_stream_read_total(c->stream)
+                                                         : net_stream_acked_position(c->stream),
+                                .is_uploading = is_uploading};
+    if (!r->names_only_first || r->count == 0 || bytes > r->row[0].bytes)
+        row.client_id = str_dup(session_client_id(c->session));
+
     r->row = mem_grow(r->row, &r->cap, r->count + 1, sizeof *r->row);
-    r->row[r->count++] = (struct broker_ranked){c->tenant, c->conn_id, bytes,
-                                                str_dup(session_client_id(c->session))};
+    r->row[r->count++] = row;
 }
 
 bool broker_ranking_step(struct broker_ranking *r, struct broker_loop *l)
@@ -58,6 +69,7 @@ bool broker_ranking_step(struct broker_ranking *r, struct broker_loop *l)
     r->resume_key.n = 0;
 
     uint64_t bytes_to_beat = r->count == r->count_max ? r->row[r->count - 1].bytes : BYTES_MIN;
+    size_t sorted_count = r->count;
     for (unsigned visited = 0; node != NULL; node = node->next[0], visited++) {
         const struct broker_conn *c = broker_roster_conn(node);
         if (r->tenant && c->tenant != r->tenant)
@@ -72,7 +84,8 @@ bool broker_ranking_step(struct broker_ranking *r, struct broker_loop *l)
             add(r, c, bytes);
     }
 
-    sort_and_trim(r);
+    if (r->count > sorted_count)
+        sort_and_trim(r);
     return r->resume_key.n == 0;
 }
 

@@ -8,13 +8,16 @@
 struct broker_ranked {
     const struct broker_tenant *tenant;
     uint64_t conn_id, bytes;
+    uint64_t position; /* grows while the client does what would free that memory */
+    bool is_uploading; /* it has begun a large packet */
     struct str_owned client_id;
 };
 
-/* Begin with zeros, and set the first two fields. */
+/* Begin with zeros, and set the first three fields. */
 struct broker_ranking {
     const struct broker_tenant *tenant; /* NULL: all tenants */
     size_t count_max;
+    bool names_only_first;     /* other rows may lack their client_id, which can have 64 KiB */
     struct broker_ranked *row; /* the largest first, after each step */
     size_t count, cap;
     struct buf resume_key; /* in the roster of the present loop; empty: at its start */

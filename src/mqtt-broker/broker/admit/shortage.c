@@ -3,7 +3,8 @@
  * Slowing publishers helps against subscribers that are behind for a moment. It does not help against a
  * client that has taken memory and keeps it: by not reading, or by not finishing a packet. All others would
  * be slowed for as long as it stays. So when a budget has been full for some seconds, its largest clients
- * are disconnected. For the budget of the process, these are the clients of the largest tenant.
+ * that have stalled (stall.c) are disconnected. For the budget of the process, these are the clients of the
+ * largest tenant. A client can also feign progress, so after a minute size alone decides.
  *
  * Loop 0 decides, because the largest client of one loop may be small beside that of another. A *round*
  * ranks the clients of one tenant on all loops, and then visits the loops again to end those that it has
@@ -14,21 +15,26 @@
 
 #include "base/mem.h"
 #include "broker/admit/ranking_priv.h"
+#include "broker/admit/stall_priv.h"
 #include "broker/core/visit_priv.h"
 #include "broker/shortage.h"
 
 #define CHECK_USEC (100 * USEC_MSEC)
-#define PATIENCE_USEC (3 * USEC_SEC) /* as long as publishers wait for a subscriber */
-#define RANKING_USEC USEC_SEC        /* between two rounds that only serve the alarm */
+#define PATIENCE_USEC (3 * USEC_SEC)       /* as long as publishers wait for a subscriber */
+#define LONG_PATIENCE_USEC (60 * USEC_SEC) /* with clients that make progress */
+#define WAITING_USEC USEC_SEC              /* a packet that waits says so more often */
+#define RANKING_USEC USEC_SEC              /* between two rounds that end nobody */
 #define REMEMBERED_USEC (60 * USEC_SEC)
-#define ROUND_CLIENTS 256u
-#define LIGHT_DIVISOR 8u /* a light tenant has less than this part of the largest one */
+#define ROUND_CLIENTS 4096u
+#define CAUSE_DIVISOR                                                                              \
+    8u /* stalled clients with less than this part of a ranking are not the cause */
 
 struct broker_shortage_round {
     struct broker_visit visit;
     struct broker_tenant *tenant;
     struct broker_ranking ranking;
-    size_t chosen_count; /* the first rows of the ranking must give way */
+    uint64_t chosen[ROUND_CLIENTS]; /* the conn_id of those that must give way */
+    size_t chosen_count;
 };
 
 /* ---- budgets ---- */
@@ -41,9 +47,30 @@ static void full_since_update(usec_t *full_since, const struct budget *b, usec_t
         *full_since = now;
 }
 
-static bool is_overdue(usec_t full_since, usec_t now)
+static bool has_been_full(usec_t full_since, usec_t duration, usec_t now)
 {
-    return full_since != 0 && now >= full_since + PATIENCE_USEC;
+    return full_since != 0 && now >= full_since + duration;
+}
+
+static bool is_recent(const _Atomic usec_t *waited_at, usec_t now)
+{
+    usec_t at = atomic_load_explicit(waited_at, memory_order_relaxed);
+    return at != 0 && now < at + WAITING_USEC;
+}
+
+/* Tells whether a large packet waits for memory that clients of this tenant have. */
+static bool holds_up_packet(const struct broker *b, const struct broker_tenant *t,
+                            const struct broker_tenant *cause, usec_t now)
+{
+    return is_recent(&t->packet_waited_at, now) ||
+           (t == cause && is_recent(&b->shortage.packet_waited_at, now));
+}
+
+static bool needs_ranking(const struct broker *b, const struct broker_tenant *t,
+                          const struct broker_tenant *cause, usec_t now)
+{
+    return t == cause || broker_shortage_pressure(&t->memory) > BROKER_PRESSURE_NONE ||
+           holds_up_packet(b, t, cause, now);
 }
 
 /* The bytes that must be freed before nobody is slowed any more. */
@@ -65,15 +92,15 @@ static struct broker_tenant *find_cause(struct broker *b)
     return sum >= budget_used(&b->memory) / 2 ? largest : NULL;
 }
 
-/* The bytes that the clients of this tenant must give back now. */
+/* The bytes that the clients of this tenant must give back to budgets that have been full for so long. */
 static uint64_t debt_of(struct broker *b, const struct broker_tenant *t,
-                        const struct broker_tenant *cause)
+                        const struct broker_tenant *cause, usec_t patience)
 {
     usec_t now = broker_loop_now(&b->loop[0]);
     uint64_t debt = 0;
-    if (is_overdue(t->shortage.full_since, now))
+    if (has_been_full(t->shortage.full_since, patience, now))
         debt = excess_of(&t->memory);
-    if (t == cause && is_overdue(b->shortage.full_since, now))
+    if (t == cause && has_been_full(b->shortage.full_since, patience, now))
         debt = usec_max(debt, excess_of(&b->memory));
     return debt;
 }
@@ -94,7 +121,7 @@ static void end_client(struct broker_conn *c)
     struct session_event ev = {.type = SESSION_EV_KICK};
     ev.kick.cause = SESSION_END_SERVER_BUSY;
     ev.kick.reason = CODEC_MQTT_RC_QUOTA_EXCEEDED;
-    ev.kick.why = "memory stays full, and this client is among its largest users";
+    ev.kick.why = "memory is short, and this client keeps much of it";
 
     bool has_unread_output = net_stream_out_len(c->stream) > 0;
     broker_count(c->loop, c->tenant, METRIC_MEMORY_ENDED, 1);
@@ -109,7 +136,7 @@ static bool end_chosen_on_loop(struct broker_visit *v, struct broker_loop *l)
 {
     struct broker_shortage_round *round = container_of(v, struct broker_shortage_round, visit);
     for (size_t i = 0; i < round->chosen_count; i++) {
-        struct broker_conn *c = broker_conn_find(l, round->ranking.row[i].conn_id);
+        struct broker_conn *c = broker_conn_find(l, round->chosen[i]);
         if (!c || !c->is_open)
             continue;
         end_client(c);
@@ -119,17 +146,52 @@ static bool end_chosen_on_loop(struct broker_visit *v, struct broker_loop *l)
     return true;
 }
 
-/* The number of rows that pay the debt. A client with less than half of the largest one waits for a later
- * round, as the estimate of shared payloads may be too low. */
-static size_t choose(const struct broker_ranking *r, uint64_t debt)
+/* Devices that wait for their turn stand still too, but the memory is with those that make progress. */
+static bool are_stalled_clients_the_cause(const struct broker_shortage_round *round, usec_t now)
 {
-    size_t count = 0;
-    for (uint64_t freed = 0; count < r->count && freed < debt; count++) {
-        if (r->row[count].bytes < r->row[0].bytes / 2)
-            break;
-        freed += r->row[count].bytes;
+    uint64_t all = 0, stalled = 0;
+    for (size_t i = 0; i < round->ranking.count; i++) {
+        const struct broker_ranked *row = &round->ranking.row[i];
+        all += row->bytes;
+        if (broker_stall_is_stalled(round->tenant, row->conn_id, now))
+            stalled += row->bytes;
     }
-    return count;
+    return stalled >= all / CAUSE_DIVISOR;
+}
+
+enum candidates { STALLED_UPLOADS, STALLED_CLIENTS, ALL_CLIENTS };
+
+/* Chooses the largest candidates until they pay the debt. One with less than half of the largest waits for
+ * a later round, as the estimate of shared payloads may be too low. */
+static void choose(struct broker_shortage_round *round, enum candidates who, uint64_t debt,
+                   usec_t now)
+{
+    uint64_t freed = 0, bytes_min = 0;
+    for (size_t i = 0; i < round->ranking.count && freed < debt; i++) {
+        const struct broker_ranked *row = &round->ranking.row[i];
+        if (row->bytes < bytes_min)
+            break;
+        if (who == STALLED_UPLOADS && !row->is_uploading)
+            continue;
+        if (who != ALL_CLIENTS && !broker_stall_is_stalled(round->tenant, row->conn_id, now))
+            continue;
+
+        round->chosen[round->chosen_count++] = row->conn_id;
+        bytes_min = usec_max(bytes_min, row->bytes / 2);
+        freed += row->bytes;
+    }
+}
+
+static void choose_who_gives_way(struct broker *b, struct broker_shortage_round *round,
+                                 const struct broker_tenant *cause, usec_t now)
+{
+    const struct broker_tenant *t = round->tenant;
+    if (are_stalled_clients_the_cause(round, now))
+        choose(round, STALLED_CLIENTS, debt_of(b, t, cause, PATIENCE_USEC), now);
+    if (round->chosen_count == 0 && holds_up_packet(b, t, cause, now))
+        choose(round, STALLED_UPLOADS, UINT64_MAX, now);
+    if (round->chosen_count == 0)
+        choose(round, ALL_CLIENTS, debt_of(b, t, cause, LONG_PATIENCE_USEC), now);
 }
 
 static void ranking_done(struct broker_visit *v)
@@ -149,9 +211,10 @@ static void ranking_done(struct broker_visit *v)
         t->shortage.found_at = now;
     }
 
-    round->chosen_count = choose(&round->ranking, debt_of(b, t, cause));
-    if (t == cause && is_overdue(b->shortage.full_since, now))
-        atomic_store(&b->shortage.is_hopeless, round->chosen_count == 0);
+    broker_stall_observe(t, &round->ranking, now);
+    choose_who_gives_way(b, round, cause, now);
+    if (t == cause && has_been_full(b->shortage.full_since, PATIENCE_USEC, now))
+        atomic_store(&b->shortage.is_hopeless, round->ranking.count == 0);
     if (round->chosen_count == 0) {
         round_end(v);
         return;
@@ -171,7 +234,8 @@ static void round_begin(struct broker *b, struct broker_tenant *t)
 {
     struct broker_shortage_round *round = b->shortage.round = mem_new(sizeof *round);
     round->tenant = t;
-    round->ranking = (struct broker_ranking){.tenant = t, .count_max = ROUND_CLIENTS};
+    round->ranking =
+        (struct broker_ranking){.tenant = t, .count_max = ROUND_CLIENTS, .names_only_first = true};
     round->visit = (struct broker_visit){.on_loop = rank_on_loop, .end = ranking_done};
     broker_visit_begin(b, &round->visit);
 }
@@ -186,11 +250,11 @@ static void round_begin_next(struct broker *b, const struct broker_tenant *cause
     size_t count = atomic_load(&b->tenant_count);
     for (size_t i = 0; i < count; i++) {
         struct broker_tenant *t = broker_tenant_at(b, (s->next_tenant + i) % count);
-        bool is_short = t == cause || broker_shortage_pressure(&t->memory) > BROKER_PRESSURE_NONE;
 
         /* If its last round has ended nobody, the next one is unlikely to. */
-        bool is_paying = t->shortage.ended_at >= t->shortage.found_at && debt_of(b, t, cause) > 0;
-        if (is_short && (is_ranking_due || is_paying)) {
+        bool is_paying =
+            t->shortage.ended_at >= t->shortage.found_at && debt_of(b, t, cause, PATIENCE_USEC) > 0;
+        if (needs_ranking(b, t, cause, now) && (is_ranking_due || is_paying)) {
             s->next_tenant += i + 1;
             round_begin(b, t);
             return;
@@ -202,18 +266,23 @@ static void on_timer(void *arg, usec_t now)
 {
     struct broker *b = arg;
     struct broker_shortage *s = &b->shortage;
-    bool is_process_short = broker_shortage_pressure(&b->memory) > BROKER_PRESSURE_NONE;
+    bool is_process_short = broker_shortage_pressure(&b->memory) > BROKER_PRESSURE_NONE ||
+                            is_recent(&s->packet_waited_at, now);
     struct broker_tenant *t, *cause = is_process_short ? find_cause(b) : NULL;
 
     full_since_update(&s->full_since, &b->memory, now);
-    atomic_store(&s->light_tenant_bytes, cause ? budget_used(&cause->memory) / LIGHT_DIVISOR : 0);
+    atomic_store(&s->light_tenant_bytes,
+                 cause ? budget_used(&cause->memory) / BROKER_LIGHT_TENANT_DIVISOR : 0);
     if (!cause || s->full_since == 0)
-        atomic_store(&s->is_hopeless, is_overdue(s->full_since, now));
+        atomic_store(&s->is_hopeless, has_been_full(s->full_since, PATIENCE_USEC, now));
 
     bool is_any_short = is_process_short;
     for (size_t i = 0; (t = broker_tenant_at(b, i)) != NULL; i++) {
         full_since_update(&t->shortage.full_since, &t->memory, now);
-        is_any_short |= broker_shortage_pressure(&t->memory) > BROKER_PRESSURE_NONE;
+        if (needs_ranking(b, t, cause, now))
+            is_any_short = true;
+        else
+            broker_stall_forget(t);
     }
     if (!is_any_short) {
         atomic_store(&s->is_watched, false);
@@ -252,6 +321,16 @@ void broker_shortage_watch(struct broker_loop *l)
     s->start = mem_new(sizeof *s->start);
     s->start->shortage = s;
     net_loop_post(l->net, l->broker->loop[0].net, &s->start->message, on_start);
+}
+
+void broker_shortage_note_waiting_packet(struct broker_conn *c, bool is_for_process)
+{
+    usec_t now = broker_loop_now(c->loop);
+    atomic_store_explicit(&c->tenant->packet_waited_at, now, memory_order_relaxed);
+    if (is_for_process)
+        atomic_store_explicit(&c->loop->broker->shortage.packet_waited_at, now,
+                              memory_order_relaxed);
+    broker_shortage_watch(c->loop);
 }
 
 void broker_shortage_init(struct broker *b)

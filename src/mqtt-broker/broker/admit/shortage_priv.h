@@ -5,6 +5,9 @@
 
 #include "broker/core/conn_priv.h"
 
+/* A light tenant has less than this part of the memory of the one that causes a shortage. */
+#define BROKER_LIGHT_TENANT_DIVISOR 8u
+
 /* The measures that the fill level of a budget calls for. */
 static inline enum broker_pressure broker_shortage_pressure(const struct budget *b)
 {
@@ -32,6 +35,10 @@ static inline void broker_shortage_check(const struct broker_conn *c)
     if (unlikely(broker_shortage_pressure(&c->tenant->memory) > BROKER_PRESSURE_NONE))
         broker_shortage_watch(c->loop);
 }
+
+/* A large packet of c has to wait for those of its tenant, or for memory of the process. Packets that have
+ * stalled then give way, even if no budget is full. */
+void broker_shortage_note_waiting_packet(struct broker_conn *c, bool is_for_process);
 
 void broker_shortage_init(struct broker *b);
 void broker_shortage_deinit(struct broker *b);

@@ -45,7 +45,8 @@ struct broker_shortage {
     _Atomic bool is_hopeless; /* the process is full, and no client is large enough to give way */
     /* The shortage of the process does not concern tenants with fewer bytes. */
     _Atomic uint64_t light_tenant_bytes;
-    usec_t full_since; /* of the process; 0: it is not full */
+    _Atomic usec_t packet_waited_at; /* when a large packet last waited for memory of the process */
+    usec_t full_since;               /* of the process; 0: it is not full */
     usec_t ranked_at;
     size_t next_tenant;                  /* the tenants take turns */
     struct broker_shortage_round *round; /* NULL: none is in progress */

@@ -62,6 +62,7 @@ struct broker_tenant *broker_tenant_free(struct broker_tenant *t)
     mem_free(t->loop);
     str_free(&t->name);
     str_free(&t->shortage.largest_client);
+    mem_free(t->shortage.mark);
     return mem_free(t);
 }
 
