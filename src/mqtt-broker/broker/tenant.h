@@ -62,6 +62,8 @@ struct broker_tenant_limits {
 enum broker_gate {
     BROKER_GATE_STORES,
     BROKER_GATE_LINKS, /* to other loops and nodes */
+    /* QoS 0 on links that are too slow for it. It must not hold up messages for the other links. */
+    BROKER_GATE_CONGESTED,
     BROKER_GATE_COUNT,
 };
 

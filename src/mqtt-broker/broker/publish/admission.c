@@ -24,6 +24,7 @@
 #define CHARGED_RECEIVERS_MAX (GATE_UNFINISHED_MAX / 2 / RECEIVER_COST)
 #define STORES_WINDOW_MIN (64u << 10)
 #define LINKS_WINDOW_MIN (1u << 20)
+#define CONGESTED_WINDOW_MIN (256u << 10)
 #define LINKS_HORIZON_USEC (150 * USEC_MSEC) /* more than a round trip between distant sites */
 
 /* A message to a loop that is behind. */
@@ -67,7 +68,8 @@ bool broker_admission_is_waiting(const struct broker_conn *c)
     const struct broker_flows *f = c->publish.flows;
     return f && (f->broadcast_cost > BROADCAST_COST_MAX ||
                  gate_flow_is_waiting(&f->at[BROKER_GATE_STORES]) ||
-                 gate_flow_is_waiting(&f->at[BROKER_GATE_LINKS]));
+                 gate_flow_is_waiting(&f->at[BROKER_GATE_LINKS]) ||
+                 gate_flow_is_waiting(&f->at[BROKER_GATE_CONGESTED]));
 }
 
 static bool must_ask(const struct broker_conn *c, enum broker_gate gate, bool is_first)
@@ -76,7 +78,7 @@ static bool must_ask(const struct broker_conn *c, enum broker_gate gate, bool is
     const struct gate *g = &c->loop->publish.admission.gate[gate];
     if (gate_is_idle(g))
         return false;
-    if (is_first || (f && f->is_used[gate]))
+    if ((is_first && gate != BROKER_GATE_CONGESTED) || (f && f->is_used[gate]))
         return true;
     if (f && f->at[gate].paid_at > broker_loop_now(c->loop))
         return true; /* only some of its topics are stored */
@@ -133,9 +135,12 @@ bool broker_admission_ask(const struct broker_publishing *p, size_t receiver_cou
     struct broker_loop *l = p->loop;
     struct broker_admission *a = &l->publish.admission;
     uint64_t cost[] = {[BROKER_GATE_STORES] = cost_of(p->msg) + receiver_count * RECEIVER_COST,
-                       [BROKER_GATE_LINKS] = cost_of(p->msg)};
+                       [BROKER_GATE_LINKS] = cost_of(p->msg),
+                       [BROKER_GATE_CONGESTED] = cost_of(p->msg)};
 
     for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++) {
+        if (gate == BROKER_GATE_CONGESTED && p->flows->at[gate].paid_at <= broker_loop_now(l))
+            continue; /* its last messages have not used such a link */
         if (gate_is_idle(&a->gate[gate]) ||
             gate_ask(&a->gate[gate], group_of(l, p->tenant, gate), &p->flows->at[gate], cost[gate],
                      broker_loop_now(l)))
@@ -351,11 +356,6 @@ void broker_admission_end_broadcast(const struct broker_waiting *w)
     broker_conn_packet_end(c);
 }
 
-static void links_update_blocked(struct broker_admission *a)
-{
-    a->gate[BROKER_GATE_LINKS].is_blocked = a->is_link_stuck || !list_empty(&a->loop_tickets);
-}
-
 static void loops_caught_up(struct broker_loop *l, void *arg)
 {
     struct broker_admission *a = &l->publish.admission;
@@ -364,7 +364,7 @@ static void loops_caught_up(struct broker_loop *l, void *arg)
         broker_admission_finish(l, t->tenant, BROKER_GATE_LINKS, &t->ticket);
         mem_free(t);
     }
-    links_update_blocked(a);
+    a->gate[BROKER_GATE_LINKS].is_blocked = false;
 }
 
 void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned to)
@@ -378,7 +378,7 @@ void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned t
 
     bool is_first = list_empty(&a->loop_tickets);
     list_push_back(&a->loop_tickets, &t->link);
-    links_update_blocked(a);
+    a->gate[BROKER_GATE_LINKS].is_blocked = true;
     if (is_first)
         broker_loop_link_await(p->loop, loops_caught_up, NULL);
 }
@@ -386,14 +386,12 @@ void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned t
 static void node_ticket_end(struct broker_loop *l, struct broker_forward_waiter *waiter)
 {
     struct node_ticket *t = container_of(waiter, struct node_ticket, waiter);
-    struct broker_admission *a = &l->publish.admission;
-    broker_admission_finish(l, t->tenant, BROKER_GATE_LINKS, &t->ticket);
+    struct gate *g = &l->publish.admission.gate[BROKER_GATE_CONGESTED];
+    broker_admission_finish(l, t->tenant, BROKER_GATE_CONGESTED, &t->ticket);
     mem_free(t);
 
-    if (--a->node_ticket_count == 0) {
-        a->is_link_stuck = false;
-        links_update_blocked(a);
-    }
+    if (g->unfinished == 0)
+        g->is_blocked = false;
 }
 
 void broker_admission_sent_to_node(const struct broker_publishing *p, const struct dist_node *to)
@@ -404,14 +402,12 @@ void broker_admission_sent_to_node(const struct broker_publishing *p, const stru
     struct node_ticket *t = mem_new(sizeof *t);
     t->waiter.done = node_ticket_end;
     t->tenant = p->tenant;
-    broker_admission_charge(p, BROKER_GATE_LINKS, &t->ticket, 0);
+    broker_admission_charge(p, BROKER_GATE_CONGESTED, &t->ticket, 0);
     broker_forward_await(p->loop, to, &t->waiter);
 
     /* The gate takes work that lasts a second for failed, and would admit more. This link is only slow. */
-    struct broker_admission *a = &p->loop->publish.admission;
-    a->node_ticket_count++;
-    a->is_link_stuck |= gate_is_stuck(&a->gate[BROKER_GATE_LINKS]);
-    links_update_blocked(a);
+    struct gate *g = &p->loop->publish.admission.gate[BROKER_GATE_CONGESTED];
+    g->is_blocked |= gate_is_stuck(g);
 }
 
 void broker_admission_init(struct broker_loop *l)
@@ -420,6 +416,8 @@ void broker_admission_init(struct broker_loop *l)
     a->gate[BROKER_GATE_STORES] = (struct gate){.window_min = STORES_WINDOW_MIN};
     a->gate[BROKER_GATE_LINKS] =
         (struct gate){.window_min = LINKS_WINDOW_MIN, .horizon = LINKS_HORIZON_USEC};
+    a->gate[BROKER_GATE_CONGESTED] =
+        (struct gate){.window_min = CONGESTED_WINDOW_MIN, .horizon = LINKS_HORIZON_USEC};
     list_init(&a->loop_tickets);
     list_init(&a->slowed);
     net_defer_init(&a->turns, give_turns, l);

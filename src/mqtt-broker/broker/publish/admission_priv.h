@@ -16,7 +16,8 @@ void broker_admission_deinit(struct broker_loop *l);
 static inline bool broker_admission_is_idle(const struct broker_loop *l)
 {
     const struct gate *gate = l->publish.admission.gate;
-    return gate_is_idle(&gate[BROKER_GATE_STORES]) && gate_is_idle(&gate[BROKER_GATE_LINKS]);
+    return gate_is_idle(&gate[BROKER_GATE_STORES]) && gate_is_idle(&gate[BROKER_GATE_LINKS]) &&
+           gate_is_idle(&gate[BROKER_GATE_CONGESTED]);
 }
 
 /* Tells whether this PUBLISH must stay unread. The turn of c then resumes its reading. */

@@ -37,7 +37,7 @@ static void count_wait(struct broker_slowed *s)
     if (gate_is_stuck(gate_of(s))) /* a range without a leader is not saturated */
         return;
     broker_count(c->loop, c->tenant, METRIC_SATURATED_WAIT, span);
-    if (s->gate == BROKER_GATE_LINKS)
+    if (s->gate != BROKER_GATE_STORES)
         s->waited[BROKER_TOP_LINKS] += span;
     else
         s->waited[s->had_lag || has_lag(gate_of(s)) ? BROKER_TOP_ROWS : BROKER_TOP_COMMITS] += span;

@@ -98,8 +98,6 @@ struct broker_publish_loop {
         struct gate gate[BROKER_GATE_COUNT];
         uint64_t planned_bytes; /* for the receivers of broadcasts that wait before their match */
         struct list loop_tickets;
-        uint64_t node_ticket_count;
-        bool is_link_stuck; /* until these have ended */
         struct list slowed; /* slowed.c */
         struct net_defer turns;
         struct net_timer timer;
