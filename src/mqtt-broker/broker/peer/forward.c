@@ -695,11 +695,16 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
 bool broker_forward_is_congested(struct broker_loop *l, const struct dist_node *to)
 {
     const struct broker_forward *f = forward_find(l, to);
-    if (likely(!f || f->unawaited_bytes <= BACKLOG_BYTES))
+    if (!f)
+        return false;
+
+    /* A camera that has waited brings megabytes in one turn. */
+    size_t bytes = f->unawaited_bytes + (f->open ? f->open->bytes.n - f->open->awaited_bytes : 0);
+    if (likely(bytes <= BACKLOG_BYTES))
         return false;
 
     bool is_narrow = broker_loop_now(l) < f->narrow_until;
-    return (is_narrow || f->unawaited_bytes > BURST_BYTES) && may_slow_publishers(f);
+    return (is_narrow || bytes > BURST_BYTES) && may_slow_publishers(f);
 }
 
 void broker_forward_await(struct broker_loop *l, const struct dist_node *to,
