@@ -205,7 +205,12 @@ static struct stores_memory measure_memory(void *arg)
 {
     struct node *n = arg;
     node_memory_measure(&n->memory_gauge, n->memory_limit);
-    return (struct stores_memory){n->memory_gauge.used_bytes, n->memory_gauge.max_bytes};
+
+    /* Slow subscribers may fill memory_max, which alone is as much as the stores allow.  That must not stop
+     * all subscriptions.  Only half of it is sure to be resident, as it includes reserved buffers. */
+    uint64_t of_clients = n->broker ? broker_memory_used(n->broker) / 2 : 0;
+    return (struct stores_memory){usec_until(of_clients, n->memory_gauge.used_bytes),
+                                  n->memory_gauge.max_bytes};
 }
 
 int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])

@@ -221,7 +221,7 @@ struct node *node_free(struct node *n)
     stores_stop(n->stores);
     if (n->running_count)
         flush_loop_messages(n);
-    broker_free(n->broker);
+    n->broker = broker_free(n->broker);
     flush_loop_messages(n); /* the last requests of the broker reach the stores */
     stores_free(n->stores);
     net_worker_free(n->worker);
