@@ -250,6 +250,19 @@ def test_deep_filters_count_by_their_cost(w):
     assert_delivered(connected_to(n.greedy), deep[0][0], c)
 
 
+def test_idle_clients_cannot_make_memory_short(w):
+    """Their wills and long filters stay. Further ones are refused before publishers would be slowed."""
+    n, metric = two_tenants(w, "256M", 'maxMemory = "2M";')
+    devices = [connected_to(n.greedy, 5, will=("wills", "x" * 20000, 0)) for _ in range(40)]
+    codes = devices[0].subscribe(*[(("%d/" % number).ljust(4000, "x"), 0) for number in range(100)])
+    for c in devices[1:]:
+        codes += c.subscribe((topic("long").ljust(4000, "x"), 0))
+    assert_equal(set(codes), {0, 0x97})
+
+    assert_served(n.greedy)
+    assert metric("mqtt_memory_slowed_count_total") == 0
+
+
 def test_many_filters_of_one_packet_all_take_effect(w):
     """They are added and removed in windows. Packets behind them wait for the last one."""
     n, _ = metrics_node(w, "")

@@ -82,6 +82,13 @@ enum broker_pressure broker_limit_pressure_of(const struct broker_conn *c)
     return c->loop->pressure;
 }
 
+/* Tells whether other tenants have nearly all the memory that is in use. */
+static bool is_light(const struct broker_conn *c)
+{
+    return budget_used(&c->tenant->memory) <
+           budget_used(&c->loop->broker->memory) / BROKER_LIGHT_TENANT_DIVISOR;
+}
+
 /* ---- connections ---- */
 
 /* The counts are those without c. */
@@ -97,6 +104,17 @@ static enum broker_limit check_node(const struct broker_conn *c, uint64_t listen
     return BROKER_LIMIT_NONE;
 }
 
+static bool has_room_to_keep(const struct budget *b, uint64_t bytes)
+{
+    return budget_used(b) + bytes <= budget_limit(b) / 16 * 11;
+}
+
+bool broker_limit_may_keep(const struct broker_conn *c, uint64_t bytes)
+{
+    return has_room_to_keep(&c->tenant->memory, bytes) &&
+           (has_room_to_keep(&c->loop->broker->memory, bytes) || is_light(c));
+}
+
 static bool has_memory_for_connection(const struct broker_conn *c)
 {
     const struct broker *b = c->loop->broker;
@@ -104,7 +122,7 @@ static bool has_memory_for_connection(const struct broker_conn *c)
 
     /* The connection would keep its long identifier or large will. */
     if (session_budget_share(c->session) > LARGE_CONNECT_BYTES)
-        return pressure == BROKER_PRESSURE_NONE;
+        return broker_limit_may_keep(c, session_budget_share(c->session));
 
     if (broker_shortage_pressure(&c->tenant->memory) == BROKER_PRESSURE_FULL)
         return false;
@@ -237,10 +255,8 @@ static bool has_room_for_packet(const struct budget *b, size_t len)
 static bool process_has_room_for_packet(const struct broker_conn *c, size_t len)
 {
     const struct budget *all = &c->loop->broker->memory;
-    uint64_t used = budget_used(all);
-    bool is_light = budget_used(&c->tenant->memory) < used / BROKER_LIGHT_TENANT_DIVISOR;
-    return has_room_for_packet(all, len) ||
-           (is_light && len <= usec_until(used, budget_limit(all)) / 2);
+    uint64_t free_bytes = usec_until(budget_used(all), budget_limit(all));
+    return has_room_for_packet(all, len) || (is_light(c) && len <= free_bytes / 2);
 }
 
 /* Packets that are admitted can all be completed. If all connections read on, each would hold a part of

@@ -49,6 +49,10 @@ enum alarm_reason broker_limit_alarm_reason(const struct broker_conn *c);
 /* Removes a connection from the counts when it is freed. */
 void broker_limit_leave(struct broker_conn *c);
 
+/* Tells whether c may keep these bytes for as long as it is connected. Idle clients must not bring a budget
+ * to the level that slows publishers, as it would stay there. */
+bool broker_limit_may_keep(const struct broker_conn *c, uint64_t bytes);
+
 /* Asks before the rest of a large packet is read. After false, the connection must ask again later. */
 must_use bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len);
 void broker_limit_end_large_packet(struct broker_conn *c);

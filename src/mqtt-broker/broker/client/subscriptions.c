@@ -6,15 +6,23 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/admit/access_priv.h"
+#include "broker/admit/limit_priv.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/route/target_priv.h"
 #include "dist/index.h"
 
+static bool charge(struct broker_conn *c, uint64_t bytes, uint64_t extra_bytes)
+{
+    if (extra_bytes > 0 && !broker_limit_may_keep(c, extra_bytes))
+        return false;
+    return session_charge_for_host(c->session, bytes + extra_bytes) == 0;
+}
+
 struct broker_sub *broker_sub_add(struct broker_conn *c, uint64_t extra_bytes)
 {
-    if (extra_bytes > 0 && session_charge_for_host(c->session, extra_bytes) != 0)
+    if (extra_bytes > 0 && !charge(c, 0, extra_bytes))
         return NULL;
 
     struct broker_sub *sub = mem_new(sizeof *sub);
@@ -73,7 +81,7 @@ struct broker_shared_sub *broker_shared_sub_add(struct broker_conn *c,
                                                 uint64_t extra_bytes)
 {
     size_t size = sizeof(struct broker_shared_sub) + f->text.n;
-    if (session_charge_for_host(c->session, size + extra_bytes) != 0)
+    if (!charge(c, size, extra_bytes))
         return NULL;
 
     struct broker_shared_sub *s = mem_new(size);
