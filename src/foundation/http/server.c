@@ -327,25 +327,6 @@ static void on_closed(struct evhttp_connection *ev, void *arg)
 
 /* ---- rejected requests ---- */
 
-static void peer_address(evutil_socket_t fd, struct net_address *out)
-{
-    struct sockaddr_storage ss = {0};
-    socklen_t len = sizeof ss;
-    memset(out, 0, sizeof *out);
-    if (fd < 0 || getpeername(fd, (struct sockaddr *)&ss, &len) < 0)
-        return;
-    if (ss.ss_family == AF_UNIX)
-        out->sa.sa_family = AF_UNIX;
-    else
-        memcpy(&out->v6, &ss, sizeof out->v6);
-}
-
-static bool peer_credentials(evutil_socket_t fd, struct ucred *out)
-{
-    socklen_t len = sizeof *out;
-    return fd >= 0 && getsockopt(fd, SOL_SOCKET, SO_PEERCRED, out, &len) == 0;
-}
-
 /* Reports a rejected request to the owner of the server, with the address or user ID of the
  * client. */
 static void report_refusal(const struct conn *c, int status, struct str body)
@@ -357,8 +338,8 @@ static void report_refusal(const struct conn *c, int status, struct str body)
     char peer[NET_ADDRESS_TEXT] = "?";
     if (!conf->refused)
         return;
-    peer_address(fd, &address);
-    if (address.sa.sa_family == AF_UNIX && peer_credentials(fd, &cred))
+    http_socket_peer_address(fd, &address);
+    if (address.sa.sa_family == AF_UNIX && http_socket_peer_credentials(fd, &cred))
         snprintf(peer, sizeof peer, "uid %u", cred.uid);
     else if (address.sa.sa_family != AF_UNSPEC)
         (void)net_address_format_host(&address, peer);
@@ -796,14 +777,14 @@ static evutil_socket_t fd_of(const struct http_request *q)
 
 bool http_peer(const struct http_request *q, struct net_address *out)
 {
-    peer_address(fd_of(q), out);
+    http_socket_peer_address(fd_of(q), out);
     return out->sa.sa_family != AF_UNSPEC;
 }
 
 bool http_peer_cred(const struct http_request *q, uint32_t *out_uid, uint32_t *out_gid)
 {
     struct ucred c;
-    if (!q->http->unix_path || !peer_credentials(fd_of(q), &c))
+    if (!q->http->unix_path || !http_socket_peer_credentials(fd_of(q), &c))
         return false;
     *out_uid = c.uid;
     *out_gid = c.gid;

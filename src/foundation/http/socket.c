@@ -1,9 +1,10 @@
-/* The socket on which a server listens.  SPDX-License-Identifier: Apache-2.0 */
+/* The sockets of a server.  SPDX-License-Identifier: Apache-2.0 */
 #include "http/socket_priv.h"
 
 #include <errno.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -44,4 +45,23 @@ int http_socket_new(const struct http_server_conf *conf, char out_error[256])
         return http_socket_error(out_error, r, conf->address);
     }
     return fd;
+}
+
+void http_socket_peer_address(int fd, struct net_address *out)
+{
+    struct sockaddr_storage ss = {0};
+    socklen_t len = sizeof ss;
+    memset(out, 0, sizeof *out);
+    if (fd < 0 || getpeername(fd, (struct sockaddr *)&ss, &len) < 0)
+        return;
+    if (ss.ss_family == AF_UNIX)
+        out->sa.sa_family = AF_UNIX;
+    else
+        memcpy(&out->v6, &ss, sizeof out->v6);
+}
+
+bool http_socket_peer_credentials(int fd, struct ucred *out)
+{
+    socklen_t len = sizeof *out;
+    return fd >= 0 && getsockopt(fd, SOL_SOCKET, SO_PEERCRED, out, &len) == 0;
 }

@@ -1,5 +1,7 @@
-/* The socket on which a server listens.  SPDX-License-Identifier: Apache-2.0 */
+/* The sockets of a server.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
+
+#include <sys/socket.h>
 
 #include "http/server.h"
 
@@ -8,3 +10,8 @@ int http_socket_new(const struct http_server_conf *conf, char out_error[256]);
 
 /* Writes why the server cannot listen at this place, and returns r, which is -errno. */
 int http_socket_error(char *out_error, int r, const char *where);
+
+/* The family is AF_UNSPEC if fd is negative or not connected. */
+void http_socket_peer_address(int fd, struct net_address *out);
+/* Of the process at the other end of a Unix socket.  Returns false if they are not known. */
+bool http_socket_peer_credentials(int fd, struct ucred *out);

@@ -197,7 +197,7 @@ uint64_t dist_index_tenant_size(const struct dist_index *index, struct str tenan
 
 /* Limits on the number of routes bound the memory of ordinary ones. This estimates what a route takes
  * beyond that, by its long names or many levels. Only the texts of r count. */
-#define DIST_ROUTE_ORDINARY_BYTES 2048u
+#define DIST_ROUTE_ORDINARY_BYTES 1536u
 uint64_t dist_route_extra_bytes(const struct dist_route *r);
 /* Each ordered group adds this once, for the 256 lanes of its queue. */
 #define DIST_ORDERED_GROUP_BYTES (28u << 10)

@@ -276,12 +276,16 @@ bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len)
 
     if (!has_room)
         broker_shortage_watch(c->loop);
+    c->admit.is_in_large_packet = true;
     atomic_fetch_add_explicit(&t->large_packet_count, 1, memory_order_relaxed);
     return true;
 }
 
 void broker_limit_end_large_packet(struct broker_conn *c)
 {
+    if (!c->admit.is_in_large_packet)
+        return;
+    c->admit.is_in_large_packet = false;
     atomic_fetch_sub_explicit(&c->tenant->large_packet_count, 1, memory_order_relaxed);
 }
 

@@ -55,6 +55,7 @@ bool broker_limit_may_keep(const struct broker_conn *c, uint64_t bytes);
 
 /* Asks before the rest of a large packet is read. After false, the connection must ask again later. */
 must_use bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len);
+/* Does nothing if no such packet has begun. */
 void broker_limit_end_large_packet(struct broker_conn *c);
 
 /* The number of bytes of c after which broker_limit_charge_read must be called before reading

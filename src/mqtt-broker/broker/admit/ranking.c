@@ -47,7 +47,7 @@ static void sort_and_trim(struct broker_ranking *r)
 
 static void add(struct broker_ranking *r, const struct broker_conn *c, uint64_t bytes)
 {
-    bool is_uploading = c->client.is_in_large_packet;
+    bool is_uploading = c->admit.is_in_large_packet;
     struct broker_ranked row = {.tenant = c->tenant,
                                 .conn_id = c->conn_id,
                                 .bytes = bytes,

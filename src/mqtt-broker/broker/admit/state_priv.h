@@ -27,7 +27,8 @@ struct broker_admit_conn {
     uint64_t bans_version;        /* when the bans were last checked */
     struct broker_conn_account *account; /* NULL: neither a user of the cluster nor roles */
     uint32_t acl_version;                /* of the loop, when the subscriptions were last checked */
-    uint8_t exceeded; /* enum broker_limit: the one that refuses this connection */
+    uint8_t exceeded;        /* enum broker_limit: the one that refuses this connection */
+    bool is_in_large_packet; /* it counts in large_packet_count of its tenant */
 };
 
 struct broker_admit_loop {

@@ -118,16 +118,12 @@ void broker_input_await_packet(struct broker_conn *c, size_t len)
             broker_slow_pause(c, MEMORY_PAUSE_USEC);
             return;
         }
-        c->client.is_in_large_packet = true;
     }
     net_stream_set_read_min(c->stream, len);
 }
 
 void broker_input_end_packet(struct broker_conn *c)
 {
-    if (!c->client.is_in_large_packet)
-        return;
-    c->client.is_in_large_packet = false;
     broker_limit_end_large_packet(c);
 }
 

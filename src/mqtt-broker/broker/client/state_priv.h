@@ -31,8 +31,7 @@ struct broker_client_conn {
     bool is_will_delayed : 1;         /* after its end */
     bool was_connecting_at_drain : 1; /* it was being established when the drain began */
     bool is_probe : 1;                /* the client disconnected before it sent a byte */
-    bool is_put_off : 1;              /* these two: input.c */
-    bool is_in_large_packet : 1;
+    bool is_put_off : 1;              /* input.c */
 };
 
 struct broker_client_loop {

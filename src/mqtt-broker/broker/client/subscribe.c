@@ -5,7 +5,7 @@
  *   subscribe_queue     joins a named queue; the rest is as for an ordinary filter, which no message has
  *   subscribe_one       adds the subscription to the inbox, the shared subscription or local_subs
  *   subscribe_filter_done  sets the reason code of one filter; the last one causes SUBACK
- *   subscribe_retained  sends the retained messages for new subscriptions (retained.c)
+ *   subscribe_request.c  starts the retained messages for new subscriptions
  *
  * 1. The event SUBSCRIBED comes after every filter has its reason code.
  * 2. A filter of a clean session is in c->client.subs once. It is in local_subs exactly when its
@@ -21,6 +21,7 @@
 #include "broker/client/queue_filter_priv.h"
 #include "broker/client/refusal_priv.h"
 #include "broker/client/sick_priv.h"
+#include "broker/client/subscribe_request_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/retained_priv.h"
@@ -30,133 +31,9 @@
 #include "definition/queue.h"
 #include "dist/index.h"
 
-/* With fewer filters, a query for all of them saves too little for its additional round trip. */
-#define COVERED_FILTERS_MIN 8
 /* The work for a filter, as bytes of its text that take as long. A shared one has a queue. */
 #define FILTER_BYTES 256u
 #define SHARED_FILTER_BYTES 1024u
-
-/* One topic filter of a SUBSCRIBE or UNSUBSCRIBE. */
-struct filter_item {
-    struct subscribe_request *request;
-    uint32_t index;
-    uint32_t work_bytes;
-    /* for a shared subscription of a clean session: number of its broker_shared_sub */
-    uint64_t shared_number;
-    struct str text, spelling; /* of struct codec_topic_filter; in the memory of `request` */
-    bool may_get_retained;
-    uint8_t qos;
-    uint8_t retain_handling;
-    bool is_shared, is_queue;
-    bool needs_acl_check;
-    bool is_new;
-    bool is_admitted, is_started;
-    enum broker_result result; /* of the stores or the access service */
-    bool no_local, is_as_published;
-    uint8_t code;                   /* while the queue of a shared subscription is asked */
-    struct broker_pending *pending; /* messages that match the filter wait until the index has it */
-};
-
-/* A SUBSCRIBE or UNSUBSCRIBE in progress. */
-struct subscribe_request {
-    struct list link; /* in put_off_requests of the loop */
-    struct broker_conn *conn;
-    uint16_t packet_id;
-    bool is_unsubscribe;
-    bool has_failed;   /* a store or service has failed for one of the filters */
-    bool wants_notice; /* these two: of struct broker_member_options */
-    uint64_t revision;
-    uint64_t since_mark; /* of broker_retained_watch */
-    uint32_t sub_id;
-    uint32_t count, filters_left;
-    uint32_t next;           /* the first filter that start_filters has not looked at */
-    uint32_t started_bytes;  /* of the filters that are started and have not ended */
-    size_t unfinished_bytes; /* of those that have not ended */
-    size_t charged;          /* to the session */
-    bool is_starting;
-    usec_t began;
-    uint8_t *code;
-    /* for a request of an operator; NULL: the client sent the packet */
-    broker_subscribe_done *done;
-    void *arg;
-    struct filter_item item[];
-};
-
-/* ---- retained messages, and the end of a request ---- */
-
-/* Tells whether a filter is granted and its Retain Handling option demands retained messages. */
-static bool wants_retained(const struct filter_item *item)
-{
-    return item->may_get_retained && item->request->code[item->index] <= 2 &&
-           (item->retain_handling == 0 || item->is_new);
-}
-
-/* Starts the retained messages of the filters, unless none exist, and frees the request. */
-static void request_end(struct subscribe_request *s, bool may_have_retained)
-{
-    struct broker_conn *c = s->conn;
-    for (uint32_t i = 0; i < s->count && broker_conn_has_session(c); i++) {
-        const struct filter_item *item = &s->item[i];
-        struct broker_retained_sub sub = {item->qos, item->no_local, s->sub_id, s->since_mark};
-        if (wants_retained(item) && may_have_retained)
-            broker_retained_begin(c, str_dup(item->text), &sub);
-        else if (wants_retained(item))
-            broker_retained_skip(c, item->text);
-    }
-    if (!s->is_unsubscribe)
-        broker_retained_unwatch(c);
-    if (!s->done) {
-        *(s->is_unsubscribe ? &c->unsubscribing : &c->subscribing) -= 1;
-        broker_conn_resume_reading(c);
-    }
-    session_uncharge_for_host(c->session, s->charged);
-    mem_free(s->code);
-    mem_free(s);
-    broker_conn_packet_end(c);
-}
-
-static void on_covered_retained(void *arg, const struct stores_retained *page)
-{
-    request_end(arg, page->outcome != OUTCOME_OK || page->msg_count > 0 || page->after.n > 0);
-}
-
-/* Appends a filter that covers all filters that want retained messages: their common levels and #.
- * Returns false if these are few, or if one begins with $ and # would not cover it. */
-static bool covering_filter_put(const struct subscribe_request *s, struct buf *out)
-{
-    struct str common = {0};
-    uint32_t count = 0;
-    bool has_dollar = false;
-    for (uint32_t i = 0; i < s->count; i++) {
-        struct str text = s->item[i].text;
-        if (!wants_retained(&s->item[i]))
-            continue;
-        if (count++ == 0)
-            common = text;
-        while (common.n > 0 && (common.p[common.n - 1] != '/' || !str_has_prefix(text, common)))
-            common.n--;
-        has_dollar |= text.p[0] == '$';
-    }
-    if (count < COVERED_FILTERS_MIN || (common.n == 0 && has_dollar))
-        return false;
-    buf_put_str(out, common);
-    buf_put_u8(out, '#');
-    return true;
-}
-
-/* One query tells whether any of many filters can have a retained message. A persistent session
- * needs a replay for each filter anyway, which removes its position from the inbox. */
-static void subscribe_retained(struct subscribe_request *s)
-{
-    struct broker_conn *c = s->conn;
-    struct buf cover = {0};
-    if (c->is_open && !session_is_persistent(c->session) && covering_filter_put(s, &cover))
-        stores_retain_match(c->loop->stores, c->tenant->name.view, buf_str(&cover), STR(""),
-                            /*count_max=*/1, on_covered_retained, s);
-    else
-        request_end(s, true);
-    buf_deinit(&cover);
-}
 
 /* ---- results for the filters of one packet ---- */
 
@@ -251,7 +128,7 @@ static void request_answer(struct subscribe_request *s)
         s->done(s->arg, s->code[0], s->item[0].is_new);
     else
         subscribe_answer(s);
-    subscribe_retained(s);
+    broker_subscribe_send_retained(s);
 }
 
 static void member_done(void *arg)

@@ -1,0 +1,58 @@
+/* A SUBSCRIBE or UNSUBSCRIBE in progress, and its end.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/client/subscribe_priv.h"
+
+/* One topic filter of a SUBSCRIBE or UNSUBSCRIBE. */
+struct filter_item {
+    struct subscribe_request *request;
+    uint32_t index;
+    uint32_t work_bytes;
+    /* for a shared subscription of a clean session: number of its broker_shared_sub */
+    uint64_t shared_number;
+    struct str text, spelling; /* of struct codec_topic_filter; in the memory of `request` */
+    bool may_get_retained;
+    uint8_t qos;
+    uint8_t retain_handling;
+    bool is_shared, is_queue;
+    bool needs_acl_check;
+    bool is_new;
+    bool is_admitted, is_started;
+    enum broker_result result; /* of the stores or the access service */
+    bool no_local, is_as_published;
+    uint8_t code;                   /* while the queue of a shared subscription is asked */
+    struct broker_pending *pending; /* messages that match the filter wait until the index has it */
+};
+
+/* A SUBSCRIBE or UNSUBSCRIBE in progress. */
+struct subscribe_request {
+    struct list link; /* in put_off_requests of the loop */
+    struct broker_conn *conn;
+    uint16_t packet_id;
+    bool is_unsubscribe;
+    bool has_failed;   /* a store or service has failed for one of the filters */
+    bool wants_notice; /* these two: of struct broker_member_options */
+    uint64_t revision;
+    uint64_t since_mark; /* of broker_retained_watch */
+    uint32_t sub_id;
+    uint32_t count, filters_left;
+    uint32_t next;           /* the first filter that start_filters has not looked at */
+    uint32_t started_bytes;  /* of the filters that are started and have not ended */
+    size_t unfinished_bytes; /* of those that have not ended */
+    size_t charged;          /* to the session */
+    bool is_starting;
+    usec_t began;
+    uint8_t *code;
+    /* for a request of an operator; NULL: the client sent the packet */
+    broker_subscribe_done *done;
+    void *arg;
+    struct filter_item item[];
+};
+
+/* Starts the retained messages of the filters, unless none exist, and frees the request. */
+void broker_subscribe_request_end(struct subscribe_request *s, bool may_have_retained);
+
+/* Finds out whether the filters of an answered SUBSCRIBE have retained messages, and then ends it. */
+void broker_subscribe_send_retained(struct subscribe_request *s);
