@@ -11,6 +11,7 @@
 #include "net/loop.h"
 #include "stores/accounts.h"
 #include "stores/contents.h"
+#include "stores/footprint.h"
 #include "stores/queue.h"
 
 struct stores {
@@ -769,5 +770,21 @@ bool stores_has_broadcast_backlog(const struct stores_client *c, uint64_t planne
 {
     (void)planned_bytes;
     (void)c;
+    return false;
+}
+
+bool stores_footprint_lacks_memory(const struct stores_client *c, struct str tenant)
+{
+    (void)c;
+    (void)tenant;
+    return false;
+}
+
+bool stores_group_is_known(const struct stores_client *c, struct str tenant,
+                           const struct codec_topic_filter *f)
+{
+    (void)c;
+    (void)tenant;
+    (void)f;
     return false;
 }
