@@ -114,11 +114,24 @@ START_TEST(batch_is_refused_while_a_loop_is_busy)
     struct buf payload = {0};
     memset(buf_reserve(&payload, 1 << 20), 'x', 1 << 20);
     payload.n = 1 << 20;
-    while (head.number < 20 && try_send_batch(&head, 1, buf_str(&payload)))
-        head.first = ++head.number;
+    int outcome[20];
+    for (; head.number < countof(outcome); head.number++)
+        batch_begin(&head, 1, buf_str(&payload), /*has_will=*/false, &outcome[head.number]);
+    while (outcome[countof(outcome) - 1] == -1)
+        net_loop_turn(fixture_loop[0], 0);
+
+    /* The replies to the last accepted batches wait for the busy loop, which slows the other node. */
+    head.number = 1;
+    while (head.number < countof(outcome) &&
+           (outcome[head.number] == 0 || outcome[head.number] == -1))
+        head.number++;
     ck_assert_uint_gt(head.number, 8);
-    ck_assert_uint_lt(head.number, 20);
-    FIXTURE_UNTIL(delivered_count() == head.number - 1);
+    ck_assert_uint_lt(head.number, countof(outcome));
+    ck_assert_int_eq(outcome[head.number - 1], -1);
+    FIXTURE_UNTIL(outcome[head.number - 1] == 0);
+    ck_assert_uint_eq(delivered_count(), head.number - 1);
+
+    head.first = head.number;
     ck_assert(try_send_batch(&head, 1, buf_str(&payload)));
     FIXTURE_UNTIL(delivered_count() == head.number);
     buf_deinit(&payload);
