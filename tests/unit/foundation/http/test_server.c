@@ -174,7 +174,8 @@ static void server_start(struct http_server_conf conf)
     char error[256];
     loop = loop_new(0, NULL);
     conf.address = http_address();
-    conf.request = on_request_reply_large;
+    if (!conf.request)
+        conf.request = on_request_reply_large;
     ck_assert_int_eq(http_server_new(loop, &conf, error, &http), 0);
 }
 
@@ -254,6 +255,39 @@ START_TEST(excess_connection_closes_the_oldest_one)
     close(idle);
     close(third);
     close(fourth);
+}
+END_TEST
+
+static void on_expensive_request(void *arg, struct http_request *q)
+{
+    (*(unsigned *)arg)++;
+    for (usec_t end = net_clock_now() + NET_LOOP_LONG_TURN_USEC; net_clock_now() < end;)
+        usleep(1000);
+    http_reply(q, 200, "text/plain", STR("done"));
+}
+
+START_TEST(expensive_requests_get_several_turns)
+{
+    unsigned served_count = 0;
+    int fd[8];
+    server_start((struct http_server_conf){.request = on_expensive_request, .arg = &served_count});
+    for (size_t i = 0; i < countof(fd); i++)
+        fd[i] = connect_client();
+    for (size_t i = 0; i < countof(fd); i++)
+        send_text(fd[i], "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+
+    /* The second request of a turn finds that its time is over. */
+    while (served_count < countof(fd)) {
+        unsigned before = served_count;
+        net_loop_turn(loop, USEC_MSEC);
+        ck_assert_uint_le(served_count - before, 2);
+    }
+
+    for (size_t i = 0; i < countof(fd); i++)
+        turn_until(loop, is_answered(fd[i]));
+    server_stop();
+    for (size_t i = 0; i < countof(fd); i++)
+        close(fd[i]);
 }
 END_TEST
 
@@ -407,6 +441,7 @@ Suite *http_suite(void)
     tcase_add_test(t, requests_are_answered);
     tcase_add_test(t, parts_are_awaited_with_the_default_timeout);
     tcase_add_test(t, excess_connection_closes_the_oldest_one);
+    tcase_add_test(t, expensive_requests_get_several_turns);
     tcase_add_test(t, slow_request_times_out);
     tcase_add_test(t, idle_connection_is_closed);
     tcase_add_test(t, invalid_requests_are_answered);
