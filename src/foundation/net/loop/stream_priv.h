@@ -126,15 +126,20 @@ void net_stream_handle_input(struct net_stream *s, uint8_t *p, size_t n);
 void net_stream_set_timer(struct net_stream *s, usec_t at);
 void net_stream_set_handshake_timer(struct net_stream *s); /* their time limit counts from now */
 
-/* Advances read_clock for n bytes.  The stream must have a read rate. */
-void net_stream_charge_read_rate(struct net_stream *s, size_t n);
-/* counts n written bytes and charges them to the write rate */
-void net_stream_written_add(struct net_stream *s, size_t n);
-
 /* Reads from the socket or from TLS. Returns the number of bytes or -errno. */
 ssize_t net_stream_raw_read(struct net_stream *s, void *p, size_t cap);
 /* Tells whether there is input for which no event of the socket will come. */
 bool net_stream_has_pending(const struct net_stream *s);
+
+/* stream_rate.c */
+/* Advances read_clock for n bytes.  The stream must have a read rate. */
+void net_stream_charge_read_rate(struct net_stream *s, size_t n);
+/* The same, and pauses reading if the bytes exceed the rate. */
+void net_stream_throttle_input(struct net_stream *s, size_t n);
+/* Counts n written bytes, and pauses writing if they exceed the write rate. */
+void net_stream_written_add(struct net_stream *s, size_t n);
+/* Resumes reading and writing if their rates allow it again. */
+void net_stream_throttle_expire(struct net_stream *s, usec_t now);
 
 /* stream_prefetch.c */
 static inline bool net_prefetch_exists(const struct net_stream *s)
