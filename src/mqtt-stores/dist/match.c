@@ -62,17 +62,38 @@ static void add_match(struct dist_match *m, struct dist_filter *f)
     m->filter[m->count++] = f;
 }
 
-static bool pattern_matches(const struct walk *w, const struct dist_trie *pattern)
+/* A client can have thousands of patterns with hundreds of levels each. So the text between two wildcards
+ * is compared in one piece. `rest` is the part of the topic below the trie. */
+static bool pattern_matches(const struct walk *w, const struct dist_trie *pattern, struct str rest)
 {
-    struct str rest = str_view(pattern->text, pattern->len), level;
-    unsigned i = DIST_TRIE_LEVELS;
-    for (; str_next(&rest, '/', &level); i++) {
-        if (str_eq(level, STR("#")))
-            return true;
-        if (i == w->level_count || !(str_eq(level, STR("+")) || str_eq(level, w->level[i])))
+    const char *p = pattern->text, *p_end = p + pattern->len;
+    const char *t = rest.p, *t_end = t + rest.n;
+    bool is_multi_level = pattern->len >= 2 && p_end[-1] == '#';
+    if (is_multi_level)
+        p_end -= 2;
+
+    const struct str *level = &w->level[DIST_TRIE_LEVELS];
+    while (p < p_end) {
+        if (*p == '+') {
+            while (level->p + level->n < t)
+                level++;
+            t = level->p + level->n;
+            p++;
+        } else if (t == t_end || *p != *t) {
             return false;
+        } else if (p + 1 == p_end || p[1] == '+') { /* mostly the slash between two wildcards */
+            p++;
+            t++;
+        } else {
+            const char *plus = memchr(p, '+', (size_t)(p_end - p));
+            size_t len = (size_t)((plus != NULL ? plus : p_end) - p);
+            if (len > (size_t)(t_end - t) || memcmp(p, t, len) != 0)
+                return false;
+            p += len;
+            t += len;
+        }
     }
-    return i == w->level_count;
+    return t == t_end || (is_multi_level && *t == '/');
 }
 
 /* Collects the tails below n that match the rest of the topic. */
@@ -92,7 +113,7 @@ static void match_tails(struct walk *w, const struct dist_trie *n,
 
     const struct dist_pattern *p = atomic_load_explicit(&children->patterns, memory_order_acquire);
     for (; p != NULL; p = atomic_load_explicit(&p->next, memory_order_acquire))
-        if (pattern_matches(w, &p->node))
+        if (pattern_matches(w, &p->node, rest))
             add_match(w->out, atomic_load_explicit(&p->node.filter, memory_order_acquire));
 }
 
