@@ -33,6 +33,15 @@ uint64_t node_memory_usable(uint64_t service_limit)
     return host;
 }
 
+/* UINT64_MAX: none. */
+static uint64_t limit_of(int resource)
+{
+    struct rlimit limit;
+    if (getrlimit(resource, &limit) != 0 || limit.rlim_cur == RLIM_INFINITY)
+        return UINT64_MAX;
+    return limit.rlim_cur;
+}
+
 struct memory_use {
     uint64_t used_bytes, max_bytes;
 };
@@ -52,11 +61,7 @@ static struct memory_use address_space_use(struct node_address_space *space, int
         space->unusable_bytes = empty_bytes;
     space->bytes = usec_max(space->bytes, bytes);
 
-    struct memory_use use = {resident_bytes + space->unusable_bytes, UINT64_MAX};
-    struct rlimit limit;
-    if (getrlimit(resource, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY)
-        use.max_bytes = limit.rlim_cur;
-    return use;
+    return (struct memory_use){resident_bytes + space->unusable_bytes, limit_of(resource)};
 }
 
 /* The pages of files do not count, as the system can drop them. */
@@ -95,6 +100,10 @@ uint64_t node_memory_max(int64_t configured, uint64_t service_limit)
         return (uint64_t)configured;
 
     /* The last quarter is for connections, tables and libraries. */
-    uint64_t total = configured == 0 ? service_limit : node_memory_usable(service_limit);
-    return total / 4 * 3;
+    if (configured == 0)
+        return service_limit / 4 * 3;
+
+    /* These limits also count stacks and freed memory, and reaching one ends the process at once. */
+    uint64_t address_space = usec_min(limit_of(RLIMIT_DATA), limit_of(RLIMIT_AS));
+    return usec_min(node_memory_usable(service_limit) / 4 * 3, address_space / 4);
 }
