@@ -62,5 +62,6 @@ struct broker_top {
 
 /* The views are valid during the call. */
 typedef void broker_top_cb(void *arg, const struct broker_top *t);
-/* count_max: rows of each kind. With 0, one slowed and one busy client are still named. */
+/* count_max: rows of each kind; a list also ends after 256 KiB of names. With 0, one slowed and one
+ * busy client are still named. */
 void broker_top_get(struct broker *b, size_t count_max, broker_top_cb *cb, void *arg);

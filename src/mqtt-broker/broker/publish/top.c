@@ -28,7 +28,8 @@
 #define ENTRIES 128u
 #define SAMPLED_KINDS BROKER_TOP_SLOWED
 #define TEXT_MAX 104u
-#define VISITS_MAX 4096u /* subscribers behind that one request looks at on each loop */
+#define LIST_BYTES_MAX (256u << 10) /* of the names in one list */
+#define VISITS_MAX 4096u            /* subscribers behind that one request looks at on each loop */
 
 struct entry {
     uint64_t hash, count, error;
@@ -192,6 +193,7 @@ struct top_request {
     size_t row_cap[BROKER_TOP_KINDS];
     struct broker_top_slow *slow;
     size_t slow_cap;
+    uint64_t queued_to_beat; /* `slow` has count_max queues of at least this length */
     broker_top_cb *cb;
     void *arg;
 };
@@ -266,6 +268,15 @@ static void slow_add(void *arg, const struct broker_conn *c)
         session_is_persistent(c->session) ? session_queue_count(c->session) : row.queued;
     if (req->count_max == 0)
         return;
+
+    /* An identifier can have 64 KiB, so it is copied only if its client may stay in the list. */
+    if (req->top.slow_count == 2 * req->count_max) {
+        slow_sort_and_trim(req);
+        req->queued_to_beat = req->slow[req->count_max - 1].queued;
+    }
+    if (row.queued <= req->queued_to_beat)
+        return;
+
     req->slow = mem_grow(req->slow, &req->slow_cap, req->top.slow_count + 1, sizeof *req->slow);
     row.client_id = str_dup(session_client_id(c->session));
     req->slow[req->top.slow_count++] = row;
@@ -294,19 +305,38 @@ static void memory_rows_take(struct top_request *req)
     broker_ranking_deinit(ranking);
 }
 
+/* The lists go to other nodes and through a parser of JSON. Cutting long identifiers instead would keep
+ * the operator from banning their clients. */
+static size_t rows_within_limit(const struct broker_top_row *row, size_t count)
+{
+    size_t bytes = 0, i = 0;
+    for (; i < count && bytes < LIST_BYTES_MAX; i++)
+        bytes += row[i].name.view.n;
+    return i;
+}
+
+static void slow_cut_to_limit(struct top_request *req)
+{
+    size_t bytes = 0, kept = 0;
+    for (; kept < req->top.slow_count && bytes < LIST_BYTES_MAX; kept++)
+        bytes += req->slow[kept].client_id.view.n;
+    while (req->top.slow_count > kept)
+        str_free(&req->slow[--req->top.slow_count].client_id);
+}
+
 static void request_end(struct broker_visit *v)
 {
     struct top_request *req = container_of(v, struct top_request, visit);
     memory_rows_take(req);
+    slow_cut_to_limit(req);
+    req->top.slow = req->slow;
     for (int i = 0; i < BROKER_TOP_KINDS; i++) {
         size_t n = req->top.row_count[i];
         if (n > 1)
             qsort(req->row[i], n, sizeof *req->row[i], by_rate);
         req->top.row[i] = req->row[i];
-        req->top.row_count[i] =
-            usec_min(n, usec_max(req->count_max, i == BROKER_TOP_SLOWED || i == BROKER_TOP_BUSY));
-        if (i == BROKER_TOP_KINDS - 1)
-            req->top.slow = req->slow;
+        size_t wanted = usec_max(req->count_max, i == BROKER_TOP_SLOWED || i == BROKER_TOP_BUSY);
+        req->top.row_count[i] = rows_within_limit(req->row[i], usec_min(n, wanted));
         req->row_cap[i] = n; /* from here on the number of names to free */
     }
     req->cb(req->arg, &req->top);
