@@ -22,7 +22,9 @@ struct broker_full_queue_search {
     void (*each)(void *arg, struct str name, enum broker_full_queue_effect effect);
     void (*done)(void *arg); /* may be called at once */
     void *arg;
+    size_t client_message_bytes; /* the usual size in the queue of `client`; 0: unknown */
 };
 
-/* Of sessions and shared subscriptions, it finds only those that refuse. */
+/* Of sessions and shared subscriptions, it finds only those that refuse. The session of `client` also
+ * counts if it drops, and then may be reported as both. */
 void broker_full_queues_find(struct broker *b, const struct broker_full_queue_search *search);

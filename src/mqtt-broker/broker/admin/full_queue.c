@@ -26,6 +26,7 @@ struct search {
 struct question {
     struct search *search;
     struct str queue;
+    enum broker_full_queue_effect effect; /* if the queue has no room */
 };
 
 static void search_part_done(struct search *s)
@@ -79,9 +80,33 @@ static void on_room(void *arg, struct stores_room_answer answer)
 {
     struct question *q = arg;
     if (answer.is_refused)
-        report(q, BROKER_FULL_QUEUE_REFUSES);
+        report(q, q->effect);
     search_part_done(q->search);
     mem_free(q);
+}
+
+static struct question *question_new(struct search *s, struct str queue,
+                                     enum broker_full_queue_effect effect)
+{
+    struct question init = {s, queue, effect};
+    s->pending_count++;
+    return STR_PACK(&init, &init.queue);
+}
+
+static void ask_for_room(struct question *q, uint64_t incarnation)
+{
+    struct search *s = q->search;
+    struct stores_queue_limits limits = broker_quota_queue_limits(s->loop, s->tenant);
+    size_t bytes = MESSAGE_BYTES;
+
+    /* A queue tells only whether it would refuse. As a refusing one, it also tells what it drops. */
+    if (q->effect == BROKER_FULL_QUEUE_DROPS) {
+        limits.is_rejecting = true;
+        bytes = usec_max(bytes, s->for_whom.client_message_bytes);
+    }
+
+    struct stores_session queue = {s->tenant->name.view, q->queue, incarnation, 0};
+    stores_room_ask(s->loop->stores, &queue, bytes, limits, on_room, q);
 }
 
 static void ask(struct search *s, struct str queue, uint64_t incarnation)
@@ -94,16 +119,16 @@ static void ask(struct search *s, struct str queue, uint64_t incarnation)
     if (!str_eq(queue, s->for_whom.client) && (!may_be_full || s->asked_count++ >= QUESTIONS_MAX))
         return;
 
-    struct question init = {s, queue};
-    struct question *q = STR_PACK(&init, &init.queue);
-    s->pending_count++;
-    if (is_named)
+    if (is_named) {
+        struct question *q = question_new(s, queue, BROKER_FULL_QUEUE_REFUSES);
         stores_queue_find(stores, s->tenant->name.view, str_view(q->queue.p + 1, q->queue.n - 1),
                           on_named, q);
-    else
-        stores_room_ask(stores,
-                        &(struct stores_session){s->tenant->name.view, q->queue, incarnation, 0},
-                        MESSAGE_BYTES, broker_quota_queue_limits(s->loop, s->tenant), on_room, q);
+        return;
+    }
+
+    ask_for_room(question_new(s, queue, BROKER_FULL_QUEUE_REFUSES), incarnation);
+    if (str_eq(queue, s->for_whom.client))
+        ask_for_room(question_new(s, queue, BROKER_FULL_QUEUE_DROPS), incarnation);
 }
 
 static void ask_receivers(struct search *s)

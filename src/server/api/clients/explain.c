@@ -48,6 +48,7 @@ struct explain {
         const char *why; /* follows the name; NULL: there is none */
         struct str filter;
     } reading;
+    bool lacks_room;     /* the stored session takes no further message */
     struct buf dropping; /* a line for each named queue that is full and drops new messages */
     struct buf blocking; /* a full queue that refuses or delays the publisher; empty: none */
     enum broker_full_queue_effect blocking_effect;
@@ -193,6 +194,12 @@ static bool may_read(const struct explain *ex)
                                              ex->client, ex->topic);
 }
 
+static uint64_t usual_message_bytes(const struct explain *ex)
+{
+    uint64_t count = ex->is_stored ? ex->stored.queue_count + ex->stored.qos0_count : 0;
+    return count > 0 ? ex->stored.bytes / count : 0;
+}
+
 static bool is_queue_full(const struct explain *ex)
 {
     const struct stores_session_info *s = &ex->stored;
@@ -201,9 +208,8 @@ static bool is_queue_full(const struct explain *ex)
 
     const struct broker_tenant *t = api_tenant_find(ex->request->api, ex->tenant);
     uint64_t bytes_max = t ? t->limits.queue_bytes_max : 0;
-    uint64_t usual_bytes = s->bytes / (s->queue_count + s->qos0_count);
     return (s->limit && s->queue_count >= s->limit) ||
-           (bytes_max && s->bytes + usual_bytes > bytes_max);
+           (bytes_max && s->bytes + usual_message_bytes(ex) > bytes_max);
 }
 
 /* Decides whether the message would reach the client, and writes the reason to why. */
@@ -231,6 +237,10 @@ static enum reach decide_reach(const struct explain *ex, char why[256])
         snprintf(
             why, 256,
             "the queue of its session is full: messages are dropped until the client takes some");
+    else if (ex->lacks_room)
+        snprintf(why, 256,
+                 "its session has no room within maxQueueBytes, maxStoredBytes or the disk budget: "
+                 "messages are dropped");
     else if (ex->direct_count == 0) {
         snprintf(why, 256, "a shared subscription gives each message to one of its members");
         return REACH_MAYBE;
@@ -345,7 +355,9 @@ static void queues_read(void *arg)
 static void on_full_queue(void *arg, struct str name, enum broker_full_queue_effect effect)
 {
     struct explain *ex = arg;
-    if (effect == BROKER_FULL_QUEUE_DROPS) {
+    if (effect == BROKER_FULL_QUEUE_DROPS && str_eq(name, ex->client)) {
+        ex->lacks_room = true;
+    } else if (effect == BROKER_FULL_QUEUE_DROPS) {
         buf_printf(&ex->dropping, "%.*s\n", STR_ARG(name));
     } else if (effect > ex->blocking_effect) {
         ex->blocking_effect = effect;
@@ -356,8 +368,8 @@ static void on_full_queue(void *arg, struct str name, enum broker_full_queue_eff
 
 static void explain_end(struct explain *ex)
 {
-    struct broker_full_queue_search search = {ex->tenant,    ex->topic,   ex->client,
-                                              on_full_queue, queues_read, ex};
+    struct broker_full_queue_search search = {
+        ex->tenant, ex->topic, ex->client, on_full_queue, queues_read, ex, usual_message_bytes(ex)};
     if (ex->request->api)
         broker_full_queues_find(ex->request->api->conf.broker, &search);
     else
