@@ -133,6 +133,7 @@ static void check_footprints(const struct inbox_machine *m)
         f = inbox_queue_footprint(s);
         sum.group_bytes += f.group_bytes;
         sum.key_bytes += f.key_bytes;
+        sum.name_bytes += f.name_bytes + inbox_session_name_bytes(s);
         sum.memory_bytes += inbox_session_memory_bytes(s) + inbox_subs_encoded(s).n;
     }
     sum.disk_bytes = inbox_machine_disk_bytes(m) - inbox_machine_kept_bytes(m) + sum.key_bytes;
@@ -143,6 +144,7 @@ static void check_footprints(const struct inbox_machine *m)
         recorded.group_bytes += f.group_bytes;
         recorded.key_bytes += f.key_bytes;
         recorded.memory_bytes += f.memory_bytes;
+        recorded.name_bytes += f.name_bytes;
     }
     must(memcmp(&sum, &recorded, sizeof sum) == 0 && sum.key_bytes == m->queues.key_bytes);
 }

@@ -12,6 +12,8 @@
 #include "dist/index_priv.h"
 #include "dist/receiver_priv.h"
 
+#define CHEAP_CLIENT_LEN_MAX 1024u
+#define LONG_CLIENT_COPIES 7u
 #define NODE_BYTES 96u /* of a level in the trie */
 
 static bool is_valid_filter(struct str f)
@@ -323,6 +325,11 @@ uint64_t dist_route_extra_bytes(const struct dist_route *r)
 {
     /* The session or the queue of the group has the texts once more. */
     uint64_t bytes = 2 * (r->filter.n + r->group.n) + r->client.n + NODE_BYTES;
+
+    /* The storage engine keeps keys in memory if they are nearly as long as its blocks. */
+    if (r->client.n > CHEAP_CLIENT_LEN_MAX)
+        bytes += LONG_CLIENT_COPIES * (r->client.n - CHEAP_CLIENT_LEN_MAX);
+
     for (size_t i = 0, level_count = 1; i < r->filter.n && level_count <= DIST_TRIE_LEVELS; i++) {
         if (r->filter.p[i] != '/')
             continue;

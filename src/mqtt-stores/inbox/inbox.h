@@ -117,8 +117,9 @@ struct inbox_footprint {
     uint64_t disk_bytes;  /* of its queues, with long keys and without kept messages */
     uint64_t group_bytes; /* of its shared subscriptions; a shared message counts for each */
     uint64_t key_bytes;   /* the part of disk_bytes that inbox_machine_disk_bytes lacks */
-    uint64_t
-        memory_bytes; /* an estimate for its sessions and groups, with names, filters and wills */
+    /* an estimate for its sessions and groups, with names, filters and wills */
+    uint64_t memory_bytes;
+    uint64_t name_bytes; /* the sum of inbox_long_name_bytes */
 };
 /* Iterates over the tenants. Begin with *at = 0. */
 must_use bool inbox_machine_footprint_next(const void *m, size_t *at, struct str *out_tenant,
@@ -132,6 +133,17 @@ static inline uint64_t inbox_long_key_bytes(size_t client_len, uint64_t row_coun
 {
     const size_t short_len = 64;
     return client_len > short_len ? (client_len - short_len) * row_count : 0;
+}
+
+/* The storage engine keeps one key of each block of 4 KiB in memory, and several copies while it merges
+ * files. That is little, unless a client identifier makes each key nearly as long as a block. */
+#define INBOX_CHEAP_CLIENT_LEN_MAX 1024u
+
+/* The memory that such an identifier may take for its session, and for each queued message. */
+static inline uint64_t inbox_long_name_bytes(size_t client_len)
+{
+    const uint64_t copy_count = 8;
+    return copy_count * usec_until(INBOX_CHEAP_CLIENT_LEN_MAX, client_len);
 }
 
 /* The queue of a shared subscription is named by this byte and its filter, as in SUBSCRIBE. No client
@@ -235,6 +247,7 @@ struct inbox_tenant_share {
     bool is_enforced;
     uint64_t disk_bytes, group_bytes; /* as in struct inbox_footprint, over all ranges of a node */
     uint64_t disk_bytes_max;          /* 0: no limit */
+    bool lacks_memory; /* its queues beyond INBOX_CHEAP_CLIENT_LEN_MAX must not grow */
 };
 
 /* What the queues may hold. 0: no limit. */

@@ -46,6 +46,7 @@ static void add_session_stat(struct inbox_machine *m, const struct inbox_session
     s->tenant->stat.subs += factor * s->sub_count;
     s->tenant->footprint.memory_bytes +=
         factor * (inbox_session_memory_bytes(s) + inbox_subs_encoded(s).n);
+    s->tenant->footprint.name_bytes += factor * inbox_session_name_bytes(s);
     inbox_queue_count_usage(m, s, factor);
 }
 

@@ -10,6 +10,7 @@
 struct stores_footprint {
     uint64_t disk_bytes, group_bytes; /* as in struct inbox_footprint */
     uint64_t memory_bytes; /* an estimate for sessions, subscriptions and retained topics */
+    uint64_t name_bytes;   /* the part of it that long client identifiers take in the inboxes */
 };
 struct stores_footprint stores_footprint_get(const struct stores_client *c, struct str tenant);
 
@@ -19,3 +20,8 @@ bool stores_footprint_lacks_memory(const struct stores_client *c, struct str ten
 
 /* Tells whether this node is the reason for that. */
 bool stores_footprint_lacks_local_memory(const struct stores_client *c, struct str tenant);
+
+/* Tells whether the tenant must not add a session or a queued message with a client identifier of this
+ * length. tenant_memory_max: its maxMemory; 0: none. */
+bool stores_footprint_lacks_room_for_name(const struct stores_client *c, struct str tenant,
+                                          size_t client_len, uint64_t tenant_memory_max);

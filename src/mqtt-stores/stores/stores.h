@@ -402,6 +402,7 @@ struct stores_queue_limits {
     uint64_t count_max, byte_max; /* of each */
     uint64_t stored_bytes_max;    /* of all on one node */
     bool is_rejecting;            /* a full queue refuses a message instead of dropping it */
+    uint64_t memory_max;          /* for stores_footprint_lacks_room_for_name */
 };
 
 /* The origin of a message. */
@@ -429,6 +430,18 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                    stores_inserted_cb *cb, void *arg);
 /* A message for more receivers is a broadcast: it proceeds in steps, at the pace of the stores. */
 #define STORES_STEP_RECEIVERS 2048u
+/* A longer client identifier makes each row of its session expensive (INBOX_CHEAP_CLIENT_LEN_MAX). */
+#define STORES_CHEAP_CLIENT_LEN_MAX 1024u
+/* The number of ordinary receivers that cost as much as these. Each command and each row has the name of
+ * its receiver, which may be 500 times as long as usual. */
+static inline size_t stores_receivers_weight(const struct stores_receiver *r, size_t count)
+{
+    const size_t ordinary_name_len = 128;
+    size_t weight = count;
+    for (size_t i = 0; i < count; i++)
+        weight += r[i].client.n / ordinary_name_len;
+    return weight;
+}
 /* Tells whether so many broadcasts wait on this loop that no further ones should come.
  * planned_bytes: the memory that those will take which the caller has admitted, but not yet inserted. */
 bool stores_has_broadcast_backlog(const struct stores_client *c, uint64_t planned_bytes);

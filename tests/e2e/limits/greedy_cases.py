@@ -6,7 +6,7 @@ import socket
 import threading
 import time
 
-from api import api_get, metrics_node
+from api import READ, api_get, api_request, metrics_node
 from case_runner import slow
 from clients import assert_delivered, connected_to, small_buffer_client
 from fleets import store_fleet
@@ -134,6 +134,41 @@ def test_unread_answers_are_bounded_without_any_limit(w):
     top = api_get(n.api, "/top")
     assert top["largest"][0]["clientId"] == top["busiest"][0]["clientId"] == "pinger", top
     assert top["largest"][0]["memoryBytes"] > 16 * MIB and top["largestTenants"][0]["tenantId"] == "default", top
+
+
+def test_top_lists_few_clients_with_long_identifiers(w):
+    """It gives their whole names, which a ban needs."""
+    n, _ = metrics_node(w, "")
+    names = [("%d-" % number).ljust(60000, "x") for number in range(30)]
+    clients = [connected_to(n.port, cid=name) for name in names]
+
+    listed = [row["clientId"] for row in api_get(n.api, "/top?limit=100")["largest"]]
+    assert len(listed) == 5 and set(listed) < set(names), len(listed)
+    clients[0].nothing()
+
+
+def test_default_memory_max_stays_below_the_limit_of_the_address_space(w):
+    data_bytes = 1 << (48 if "/san-" in w.args.broker else 30)  # a sanitizer reserves terabytes
+    n, _ = metrics_node(w, "", prepare=lambda n: n.wrapper.extend(["prlimit", "--data=%d" % data_bytes]))
+    status = api_request(n.api, "GET", "/status", READ)[1]
+    assert 0 < int(status.split('"memoryMaxBytes":')[1].split(",")[0]) <= data_bytes // 4
+
+
+@slow("downloads for 10 s")
+def test_slow_download_that_fills_the_memory_arrives(w):
+    n, metric = two_tenants(w, "256M", 'maxMemory = "8M";')
+    device, t, firmware = small_buffer_client(n.greedy), topic("firmware"), os.urandom(7500000)
+    device.connect("device", keepalive=0)
+    device.subscribe((t, 0))
+    connected_to(n.greedy).publish(t, firmware)
+
+    received, began = bytearray(), time.monotonic()
+    while not received.endswith(firmware[-32:]):
+        part = device.s.recv(1 << 16)
+        assert part, "the node has closed the connection"
+        received += part
+        time.sleep(max(0, began + 10 * len(received) / len(firmware) - time.monotonic()))
+    assert received.endswith(firmware) and metric("mqtt_memory_ended_count_total") == 0
 
 
 @slow("waits until the client has stalled for 5 s")
@@ -274,6 +309,24 @@ def test_many_filters_of_one_packet_all_take_effect(w):
             assert_delivered(c, "%s/%d" % (t, number), c)
         assert c.unsubscribe(*filters, "none") == [0] * len(filters) + [0x11]
         assert c.publish(t + "/1999", "x", 1) == 0x10
+
+
+@slow("writes 600 MB of names")
+def test_messages_for_long_client_identifiers_take_steps(w):
+    """Each message has 6 MB of names. The storage engine keeps about 200 MB of keys, however many messages come."""
+    n, _ = metrics_node(w, 'memory_max = "1G";\nqueue_disk_max = "8M";\n', data=True)
+    t = topic("fleet")
+    for number in range(100):
+        c = connected_to(n.port, cid=("%d" % number).rjust(60000, "c"), clean=False)
+        c.subscribe((t, 1))
+        c.disconnect(wait=True)
+
+    publisher = connected_to(n.port)
+    with growth_below(w, n, 400):
+        for _ in range(100):
+            publisher.publish(t, "x", 1, wait=False)
+        for _ in range(100):
+            publisher.expect(PUBACK, CLUSTER_TIMEOUT)
 
 
 # ---- wills ----

@@ -121,6 +121,8 @@ def test_tenant_stops_at_its_stored_bytes(w):
     wait_alarm(n, "dropped because the disk budget for queues was used up, or the share of the tenant")
     alarm = wait_alarm(n, r"tenant red uses 9\d % of its maxStoredBytes \(1024 KiB\); largest queues: away of tenant red")
     assert re.search(r"STORED BYTES\nred .* 9\d\d\S* ?K", checked_output(ctl(w, n, "tenant", "show", "red")))
+    for client, expected in ("away", "messages are dropped"), ("meter", "stores the message"):
+        assert expected in checked_output(ctl(w, n, "--tenant", "red", "explain", client, client))
 
     checked_output(ctl(w, n, "tenant", "set", "red", "RejectWhenQueuesFull=true"))
     retry(lambda: assert_equal(login(n, "red", "x").publish("away", b"x" * 50000, 1), QUOTA_EXCEEDED))
@@ -141,6 +143,25 @@ def test_long_client_identifier_allows_fewer_subscriptions(w):
     c = login(n, "red", "x", "c" * 65000, **PERSISTENT)
     codes = c.subscribe(*[("t/%d" % i, 1) for i in range(250)])
     assert sorted(codes) == [1] * 241 + [QUOTA_EXCEEDED] * 9, codes
+
+
+def test_long_client_identifiers_have_a_limit_of_their_own(w):
+    """A session with 60,000 bytes, its subscription and each of its messages count about 470 KB."""
+    n, = two_tenants(w, of_red='maxMemory = "2M"; RejectWhenQueuesFull = true;')
+    old, new = "o" * 60000, "n" * 60000
+    join(n, "red", old, "long").disconnect(wait=True)
+    publisher = login(n, "red", "x")
+    retry(lambda: assert_equal(publisher.publish("long", "x", 1), QUOTA_EXCEEDED))
+
+    assert store_session(n, "red", new) == QUOTA_EXCEEDED
+    assert [store_session(n, "red", "short"), store_session(n, "blue", new)] == [0, 0]
+    login(n, "red", "x", new).disconnect()  # a clean session is not stored
+
+    device = login(n, "red", "x", old, **PERSISTENT)
+    assert device.message() == ("long", "x")
+    device.disconnect(wait=True)
+    login(n, "red", "x", old).disconnect(wait=True)  # ends the session
+    retry(lambda: assert_equal(store_session(n, "red", new), 0))
 
 
 def subscribe_absent(n, tenant, name, filters):
@@ -198,6 +219,20 @@ def test_stored_state_of_the_largest_tenant_stops_before_the_memory_ends(w):
     retry(lambda: assert_equal(store_session(n, "red", "new"), 0))
 
 
+@slow("fills the memory of a node")
+def test_queues_with_long_keys_stop_before_the_memory_ends(w):
+    """The storage engine keeps their keys in memory."""
+    n, = two_tenants(w, of_red="RejectWhenQueuesFull = true;")
+    for name in [("%d" % number).rjust(60000, "c") for number in range(10)] + ["short"]:
+        join(n, "red", name, "long" if name != "short" else "short").disconnect(wait=True)
+
+    allow_further_memory(n, 600 * MIB)
+    publisher = login(n, "red", "x")
+    assert any(QUOTA_EXCEEDED in publish_all(publisher, "long", ["x"] * 20) for _ in range(500))
+    wait_alarm(n, "is near the end of its memory.*tenant red has most")
+    assert_stores(n, "red", "short")
+
+
 def assert_starts_again_when_full(w, add):
     """add stores a batch with this number, and returns the reason codes."""
     n = w.node(data=True)
@@ -229,4 +264,16 @@ def test_node_that_is_full_of_subscriptions_starts_again(w):
         c.connect("s%d" % batch, ok=False, **PERSISTENT)
         reason = c.expect(CONNACK).reason
         return [reason] if reason else c.subscribe(*[("%d/%d/%s" % (batch, i, "t" * 600), 1) for i in range(500)])
+    assert_starts_again_when_full(w, add)
+
+
+@slow("fills the memory of a node")
+def test_node_that_is_full_of_long_identifiers_starts_again(w):
+    def add(n, batch):
+        c = Client(n.port, 5)
+        c.connect(("%d" % batch).rjust(65000, "c"), ok=False, **PERSISTENT)
+        reason = c.expect(CONNACK).reason
+        if reason:
+            return [reason]
+        return c.subscribe(*[("%d/%d" % (batch, i), 1) for i in range(5)]) + publish_all(connected(n), "%d/0" % batch, ["x"] * 5)
     assert_starts_again_when_full(w, add)

@@ -33,7 +33,9 @@ struct session_check {
 static void check_finish(struct session_check *check, bool is_admitted)
 {
     const char *refusal = "the tenant has maxSessions";
-    if (check->lacks_memory)
+    if (check->lacks_memory && check->client_id.view.n > STORES_CHEAP_CLIENT_LEN_MAX)
+        refusal = "no memory is left for further sessions with a client identifier above 1 KiB";
+    else if (check->lacks_memory)
         refusal = "a node has no memory for further sessions of the tenant";
 
     check->done(check->conn, is_admitted ? NULL : refusal);
@@ -68,9 +70,13 @@ static void session_count_done(void *arg, enum outcome outcome, uint64_t count)
         check_finish(check, true);
 }
 
-/* A clean session is stored only while it is connected, and is small unless its will is large. */
 static bool lacks_memory_for_session(const struct broker_conn *c, const struct session_attach *a)
 {
+    if (stores_footprint_lacks_room_for_name(c->loop->stores, c->tenant->name.view, a->client_id.n,
+                                             budget_limit(&c->tenant->memory)))
+        return true;
+
+    /* A clean session is stored only while it is connected, and is small unless its will is large. */
     return (a->is_persistent || will_bytes(a->will) > ORDINARY_WILL_BYTES) &&
            stores_footprint_lacks_memory(c->loop->stores, c->tenant->name.view);
 }
@@ -180,5 +186,6 @@ struct stores_queue_limits broker_quota_queue_limits(const struct broker_loop *l
     return (struct stores_queue_limits){.count_max = (uint64_t)s->session_inbox_size,
                                         .byte_max = tenant->limits.queue_bytes_max,
                                         .stored_bytes_max = tenant->limits.stored_bytes_max,
-                                        .is_rejecting = s->reject_when_queues_full != 0};
+                                        .is_rejecting = s->reject_when_queues_full != 0,
+                                        .memory_max = budget_limit(&tenant->memory)};
 }

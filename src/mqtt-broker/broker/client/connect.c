@@ -28,6 +28,7 @@
 #include "broker/deliver/member_priv.h"
 #include "broker/peer/arrivals_priv.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/publish/admission_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/presence_priv.h"
 #include "broker/publish/share_priv.h"
@@ -123,11 +124,18 @@ void broker_connect_detach(struct broker_conn *c)
     stores_detach(c->loop->stores, &s, &d, detach_done, c);
 }
 
+static void ticket_finish(struct broker_conn *c)
+{
+    broker_admission_finish(c->loop, c->tenant, BROKER_GATE_STORES, &c->client.connecting->ticket);
+}
+
 /* The callback of a claim or an attach in progress finds the session ended, and releases everything. */
 void broker_connect_end(struct broker_conn *c, const struct session_end *end)
 {
-    if (c->client.connecting) /* a password that still waits is not hashed */
-        auth_abandon(&c->client.connecting->auth);
+    if (c->client.connecting) {
+        auth_abandon(&c->client.connecting->auth); /* a password that still waits is not hashed */
+        ticket_finish(c);
+    }
     c->client.detach_expiry_sec = end->expiry_sec;
     c->client.end_cause = (uint8_t)end->cause;
     c->client.will = (uint8_t)end->will;
@@ -436,15 +444,34 @@ static void attach_begin(struct broker_conn *c)
         quota_check(c);
 }
 
+static void on_turn_at_gate(struct broker_flows *f);
+
+static void gate_pass(struct broker_conn *c)
+{
+    struct broker_connect_state *state = c->client.connecting;
+    if (broker_admission_has_long_name(c) && needs_inbox(c)) {
+        if (!broker_admission_ask_for_session(c, on_turn_at_gate))
+            return;
+        broker_admission_charge_session(c, &state->ticket);
+    }
+    broker_access_request_for_will(c, state->attach.will, attach_begin);
+}
+
+static void on_turn_at_gate(struct broker_flows *f)
+{
+    if (!broker_conn_has_ended(f->conn))
+        gate_pass(f->conn);
+}
+
 static void on_attach_wait(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
     (void)now;
     if (!broker_conn_has_ended(c))
-        broker_access_request_for_will(c, c->client.connecting->attach.will, attach_begin);
+        gate_pass(c);
 }
 
-/* Delays a client that reconnects in a loop, asks an HTTP service about its will if there is one,
+/* Delays a client that reconnects in a loop or is expensive, asks an HTTP service about its will if there is one,
  * and continues with attach_begin. */
 void broker_connect_attach(struct broker_conn *c, const struct session_attach *a)
 {
@@ -456,7 +483,7 @@ void broker_connect_attach(struct broker_conn *c, const struct session_attach *a
     usec_t wait = auth_throttle_reconnect(c->loop->broker->throttle, c->tenant->name.view,
                                           state->attach.client_id, now);
     if (wait == 0) {
-        broker_access_request_for_will(c, state->attach.will, attach_begin);
+        gate_pass(c);
         return;
     }
     broker_report(c, EVENT_RECONNECT_THROTTLED, "");
@@ -485,6 +512,7 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present)
     const struct broker_connect_state *state = c->client.connecting;
     broker_intake_note_admitted(c->loop,
                                 state->auth_usec + usec_until(state->claimed_at, c->opened_at));
+    ticket_finish(c);
     broker_login_state_free(c);
     broker_report(c, EVENT_CLIENT_CONNECTED, is_session_present ? "session present" : "");
     if (!is_session_present)

@@ -372,9 +372,8 @@ static void publish_for_conn(struct broker_conn *c, const struct codec_msg *msg,
 static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_packet *packet)
 {
     if (packet->type != CODEC_MQTT_PUBLISH)
-        return broker_order_must_wait(c, packet->type) ||
-               (broker_subscribe_is_window_full(c) && session_is_request(packet)) ||
-               broker_access_must_wait(c, packet);
+        return broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet) ||
+               (session_is_request(packet) && broker_subscribe_must_wait(c));
 
     return session_publish_must_wait(c->session, packet) || broker_backpressure_must_wait(c) ||
            broker_order_must_wait(c, packet->type) || broker_order_must_wait_for_wills(c, packet) ||

@@ -18,6 +18,7 @@ struct broker_connect_state {
     struct auth_throttle_login login;
     struct net_timer wait_timer; /* for throttle.h */
     struct net_timer hash_timer; /* while the password waits for a worker thread */
+    struct gate_ticket ticket;   /* for the attach of a session with a long name */
     usec_t auth_began_at;
     usec_t auth_usec;  /* that the login has waited for this node */
     usec_t claimed_at; /* when the claim began; 0: not yet */

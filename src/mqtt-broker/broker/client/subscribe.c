@@ -25,6 +25,7 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/retained_priv.h"
+#include "broker/publish/admission_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/route/pending_priv.h"
 #include "broker/route/target_priv.h"
@@ -98,7 +99,7 @@ static void start_filters(struct subscribe_request *s);
 static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, uint8_t code)
 {
     struct broker_conn *c = s->conn;
-    const struct filter_item *item = &s->item[index];
+    struct filter_item *item = &s->item[index];
     s->code[index] = code;
     subscribe_report(s, item, code);
 
@@ -110,6 +111,7 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
         broker_member_unsubscribe(c, item->text, NULL, NULL);
     if (item->pending)
         broker_pending_end(c->loop, item->pending);
+    broker_admission_finish(c->loop, c->tenant, BROKER_GATE_STORES, &item->ticket);
 
     c->client.unfinished_filter_bytes -= item->work_bytes;
     s->unfinished_bytes -= item->work_bytes;
@@ -661,6 +663,8 @@ static void start_filter(struct subscribe_request *s, struct filter_item *item)
     struct broker_conn *c = s->conn;
     item->is_started = true;
     s->started_bytes += item->work_bytes;
+    if (broker_subscribe_uses_gate(c))
+        broker_admission_charge_session(c, &item->ticket);
 
     /* The client gets no answer any more, and its next connection waits for the end of this request. */
     bool is_in_vain = s->has_failed || (!c->is_open && !session_is_persistent(c->session));

@@ -62,11 +62,8 @@ void broker_subscribe_stop(struct broker_loop *l);
 /* The stores work on so many bytes of the filters of a connection at a time. */
 #define BROKER_SUBSCRIBE_WINDOW_BYTES (256u << 10)
 
-/* Tells whether a further SUBSCRIBE or UNSUBSCRIBE must wait. Reading resumes when a request ends. */
-static inline bool broker_subscribe_is_window_full(const struct broker_conn *c)
-{
-    return c->client.unfinished_filter_bytes >= BROKER_SUBSCRIBE_WINDOW_BYTES;
-}
+/* Tells whether the next SUBSCRIBE or UNSUBSCRIBE must stay unread. Reading resumes by itself. */
+bool broker_subscribe_must_wait(struct broker_conn *c);
 
 /* Subscribes or unsubscribes the client for an operator. done is called once, now or later. The
  * session state machine is not involved. */

@@ -1,13 +1,26 @@
-/* Ends a SUBSCRIBE or UNSUBSCRIBE that has been answered, and starts its retained messages.
+/* Admits a SUBSCRIBE or UNSUBSCRIBE. Ends one that has been answered, and starts its retained messages.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/client/subscribe_request_priv.h"
 
 #include "base/mem.h"
 #include "broker/deliver/retained_priv.h"
+#include "broker/publish/admission_priv.h"
 
 /* With fewer filters, a query for all of them saves too little for its additional round trip. */
 #define COVERED_FILTERS_MIN 8
+
+bool broker_subscribe_uses_gate(const struct broker_conn *c)
+{
+    return c->is_open && session_is_persistent(c->session) && broker_admission_has_long_name(c);
+}
+
+bool broker_subscribe_must_wait(struct broker_conn *c)
+{
+    if (c->client.unfinished_filter_bytes >= BROKER_SUBSCRIBE_WINDOW_BYTES)
+        return true;
+    return broker_subscribe_uses_gate(c) && !broker_admission_ask_for_session(c, /*on_turn=*/NULL);
+}
 
 /* Tells whether a filter is granted and its Retain Handling option demands retained messages. */
 static bool wants_retained(const struct filter_item *item)

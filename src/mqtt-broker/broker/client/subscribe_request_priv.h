@@ -24,6 +24,7 @@ struct filter_item {
     bool no_local, is_as_published;
     uint8_t code;                   /* while the queue of a shared subscription is asked */
     struct broker_pending *pending; /* messages that match the filter wait until the index has it */
+    struct gate_ticket ticket;
 };
 
 /* A SUBSCRIBE or UNSUBSCRIBE in progress. */
@@ -50,6 +51,9 @@ struct subscribe_request {
     void *arg;
     struct filter_item item[];
 };
+
+/* Tells whether each filter of this client counts at the gate of the stores. */
+bool broker_subscribe_uses_gate(const struct broker_conn *c);
 
 /* Starts the retained messages of the filters, unless none exist, and frees the request. */
 void broker_subscribe_request_end(struct subscribe_request *s, bool may_have_retained);

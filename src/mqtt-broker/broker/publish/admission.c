@@ -58,7 +58,7 @@ static struct gate_flow *flow_ensure(struct broker_conn *c, enum broker_gate gat
 
 static uint64_t cost_of(const struct codec_msg *msg)
 {
-    return MESSAGE_COST + msg->topic.n + msg->props.n + msg->payload.n;
+    return MESSAGE_COST + msg->topic.n + msg->props.n + msg->payload.n + msg->publisher.n;
 }
 
 /* ---- waiting ---- */
@@ -86,6 +86,23 @@ static bool must_ask(const struct broker_conn *c, enum broker_gate gate, bool is
     return g->unfinished > 4 * (uint64_t)GATE_UNFINISHED_MAX;
 }
 
+/* Empty if the packet is malformed. It is decoded in full only for a topic alias. */
+static struct str topic_of(const struct broker_conn *c, struct codec_mqtt_packet publish)
+{
+    struct codec_cursor body = codec_cursor_of(publish.body);
+    uint16_t topic_len = codec_cursor_u16(&body);
+    struct str topic = codec_cursor_bytes(&body, topic_len);
+    if (body.bad)
+        return STR("");
+    if (topic.n > 0)
+        return topic;
+
+    struct codec_mqtt_publish decoded;
+    if (codec_mqtt_publish_decode(&publish, session_version(c->session), &decoded) != 0)
+        return STR("");
+    return session_alias_topic(c->session, /*is_in=*/true, decoded.topic_alias);
+}
+
 /* The cost of the receivers, if the gate of the stores lets only light flows pass; otherwise 0.
  *
  * A thousand phones each send a few bytes for a fleet. As light flows they would use up the last room
@@ -95,10 +112,8 @@ static uint64_t audience_cost(struct broker_conn *c, const struct codec_mqtt_pac
     if (c->loop->publish.admission.gate[BROKER_GATE_STORES].unfinished < GATE_UNFINISHED_MAX)
         return 0;
 
-    struct codec_cursor body = codec_cursor_of(publish->body);
-    uint16_t topic_len = codec_cursor_u16(&body);
-    struct codec_msg msg = {.topic = codec_cursor_bytes(&body, topic_len)};
-    if (body.bad)
+    struct codec_msg msg = {.topic = topic_of(c, *publish)};
+    if (msg.topic.n == 0)
         return 0;
 
     struct broker_publishing p = {.loop = c->loop, .tenant = c->tenant, .msg = &msg};
@@ -154,12 +169,13 @@ bool broker_admission_ask(const struct broker_publishing *p, size_t receiver_cou
 static void give_turn(struct broker_flows *f)
 {
     struct broker_conn *c = f->conn;
-    if (!c) {
+    if (c)
+        broker_slowed_wait_end(f);
+    if (f->on_turn) {
         f->on_turn(f);
         return;
     }
 
-    broker_slowed_wait_end(f);
     if (!c->is_open)
         return;
     broker_conn_resume_reading(c);
@@ -219,6 +235,47 @@ void broker_admission_drop(struct broker_conn *c)
     broker_admission_leave(c->loop, c->tenant, c->publish.flows);
     broker_slowed_drop(c->publish.flows);
     c->publish.flows = mem_free(c->publish.flows);
+}
+
+/* ---- sessions with long names ---- */
+
+/* A command for a session writes two rows, and each has the client identifier in its key. */
+static uint64_t session_command_cost(const struct broker_conn *c)
+{
+    return MESSAGE_COST + 2 * session_client_id(c->session).n;
+}
+
+bool broker_admission_has_long_name(const struct broker_conn *c)
+{
+    return session_client_id(c->session).n > STORES_CHEAP_CLIENT_LEN_MAX;
+}
+
+bool broker_admission_ask_for_session(struct broker_conn *c,
+                                      void (*on_turn)(struct broker_flows *f))
+{
+    struct broker_loop *l = c->loop;
+    struct broker_admission *a = &l->publish.admission;
+    struct gate_flow *flow = flow_ensure(c, BROKER_GATE_STORES);
+    if (gate_flow_is_waiting(flow))
+        return false;
+
+    bool may_pass =
+        gate_ask(&a->gate[BROKER_GATE_STORES], group_of(l, c->tenant, BROKER_GATE_STORES), flow,
+                 session_command_cost(c), broker_loop_now(l));
+    c->publish.flows->on_turn = may_pass ? NULL : on_turn;
+    if (!may_pass) {
+        broker_slowed_wait_begin(c->publish.flows, BROKER_GATE_STORES);
+        net_loop_defer(l->net, &a->turns);
+    }
+    return may_pass;
+}
+
+void broker_admission_charge_session(struct broker_conn *c, struct gate_ticket *t)
+{
+    struct broker_loop *l = c->loop;
+    gate_charge(&l->publish.admission.gate[BROKER_GATE_STORES],
+                group_of(l, c->tenant, BROKER_GATE_STORES), flow_ensure(c, BROKER_GATE_STORES), t,
+                session_command_cost(c), broker_loop_now(l));
 }
 
 /* ---- work ---- */

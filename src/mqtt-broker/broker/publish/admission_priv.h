@@ -62,6 +62,15 @@ void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned t
 /* The same for a message to another node that no publish waits for. */
 void broker_admission_sent_to_node(const struct broker_publishing *p, const struct dist_node *to);
 
+/* With a very long client identifier, a CONNECT or a filter of a stored session costs the stores as much as
+ * a large message. So these pass the gate of the stores too. */
+bool broker_admission_has_long_name(const struct broker_conn *c);
+/* False: c waits, and must ask again in on_turn. Without on_turn, its turn resumes its reading. */
+must_use bool broker_admission_ask_for_session(struct broker_conn *c,
+                                               void (*on_turn)(struct broker_flows *f));
+/* Charges one command. End the ticket at BROKER_GATE_STORES. */
+void broker_admission_charge_session(struct broker_conn *c, struct gate_ticket *t);
+
 /* Call it when the connection is freed. */
 void broker_admission_drop(struct broker_conn *c);
 

@@ -298,7 +298,7 @@ static void store_in_queue(struct broker_publishing *p, const struct broker_targ
     struct stores_receiver queue = broker_share_queue(net_loop_arena(p->loop->net), g, p->msg);
     struct stores_origin from = broker_publishing_origin(p);
     stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, &queue, 1,
-                  queue_insert_done, broker_delivery_begin(p, 1));
+                  queue_insert_done, broker_delivery_begin(p, stores_receivers_weight(&queue, 1)));
 }
 
 /* Gives the exchange to its member. All earlier exchanges of the publisher have been given. Returns

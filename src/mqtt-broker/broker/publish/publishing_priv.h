@@ -92,7 +92,7 @@ static inline uint64_t broker_publishing_conn_id(const struct broker_publishing 
 /* A publish that ends at once allocates nothing. */
 struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p);
 
-/* Begins a delivery to so many queues. End it with broker_delivery_end. */
+/* Begins a delivery to so many queues, as stores_receivers_weight counts them. End it with broker_delivery_end. */
 struct broker_waiting *broker_delivery_begin(struct broker_publishing *p, size_t queue_count);
 
 /* Begins a delivery that routes the message later, with the state of broker_publishing_resume. */

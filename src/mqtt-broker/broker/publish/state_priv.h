@@ -62,7 +62,7 @@ struct broker_company {
 struct broker_flows {
     struct gate_flow at[BROKER_GATE_COUNT];
     struct broker_conn *conn;                /* NULL: they are those of a sender (sender.c) */
-    void (*on_turn)(struct broker_flows *f); /* of a sender */
+    void (*on_turn)(struct broker_flows *f); /* of a sender, or of a CONNECT that waits */
     struct broker_slowed *slowed;            /* NULL: it has never waited */
     uint64_t broadcast_cost;                 /* of its unfinished broadcasts */
     struct gate_patience patience;

@@ -89,7 +89,7 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     memcpy(e->topic, topic.p, topic.n);
     memcpy(e->topic + topic.n, client.p, client.n);
     p->loop->publish.early_acked_bytes += e->bytes;
-    broker_admission_charge(p, BROKER_GATE_STORES, &e->ticket, count);
+    broker_admission_charge(p, BROKER_GATE_STORES, &e->ticket, stores_receivers_weight(r, count));
     broker_count(p->loop, p->tenant, METRIC_MEMORY_ACKED, 1);
     /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
     struct stores_origin from = broker_publishing_origin(p);
@@ -251,12 +251,14 @@ void broker_publishing_insert(struct broker_publishing *p, const struct stores_r
 {
     if (count == 0)
         return;
-    if (may_ack_early(p) && count <= STORES_STEP_RECEIVERS) {
+
+    size_t weight = stores_receivers_weight(r, count);
+    if (may_ack_early(p) && weight <= STORES_STEP_RECEIVERS) {
         insert_early(p, r, count);
         return;
     }
 
-    struct broker_waiting *w = broker_delivery_begin(p, count);
+    struct broker_waiting *w = broker_delivery_begin(p, weight);
     struct stores_origin from = broker_publishing_origin(p);
     from.patience = broker_admission_commit_patience(w);
     stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, r, count, insert_done, w);

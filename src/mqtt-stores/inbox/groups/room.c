@@ -94,6 +94,9 @@ static bool is_caught_up(const struct inbox_session *s, const struct inbox_need 
 static bool is_within_share(const struct inbox_machine *m, const struct inbox_session *s,
                             const struct inbox_need *need, unsigned factor)
 {
+    bool has_costly_keys = s->client_len > INBOX_CHEAP_CLIENT_LEN_MAX;
+    if ((need->flags & INBOX_FLAG_LACKS_MEMORY) && has_costly_keys && inbox_queue_count(s) > 0)
+        return false;
     if (need->disk_max == 0 && need->tenant_bytes_max == 0)
         return true;
 
@@ -198,7 +201,8 @@ void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t siz
     inbox_put_ref(out, ref);
     inbox_put_u64(out, INBOX_TAG(room_query, flags),
                   (limits->is_rejecting ? INBOX_FLAG_REJECTING : 0u) |
-                      (limits->share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u));
+                      (limits->share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u) |
+                      (limits->share.lacks_memory ? INBOX_FLAG_LACKS_MEMORY : 0u));
     inbox_put_u64(out, INBOX_TAG(room_query, count_max), limits->count_max);
     inbox_put_u64(out, INBOX_TAG(room_query, byte_max), limits->byte_max);
     inbox_put_u64(out, INBOX_TAG(room_query, size), size);
@@ -265,8 +269,9 @@ static enum inbox_fill session_fill_for(const struct inbox_machine *m,
 void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *reply)
 {
     const struct inbox_room_query f = inbox_room_query_of(fields);
+    uint64_t share_flags = f.flags & (INBOX_FLAG_TENANT_SHARE | INBOX_FLAG_LACKS_MEMORY);
     const struct inbox_need need = {f.size,
-                                    INBOX_FLAG_KEPT_YIELD | (f.flags & INBOX_FLAG_TENANT_SHARE),
+                                    INBOX_FLAG_KEPT_YIELD | share_flags,
                                     f.disk_max,
                                     f.disk_free,
                                     f.tenant_bytes,

@@ -34,6 +34,7 @@ struct inbox_session *inbox_session_new(struct inbox_machine *m, struct str tena
     memcpy(s->client, client.p, client.n);
     inbox_session_put_user(s, user);
     s->tenant->footprint.memory_bytes += inbox_session_memory_bytes(s);
+    s->tenant->footprint.name_bytes += inbox_session_name_bytes(s);
     s->bucket = inbox_bucket(client);
     s->next = s->qos0_next = s->exchange_next = 1;
     list_init(&s->owner_link);

@@ -207,6 +207,7 @@ struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s)
     struct inbox_usage usage = inbox_queue_usage(s);
     struct inbox_footprint f = {.key_bytes = inbox_long_key_bytes(s->client_len, usage.messages)};
     f.disk_bytes = usage.disk_bytes - usage.kept_bytes + f.key_bytes;
+    f.name_bytes = usage.messages * inbox_long_name_bytes(s->client_len);
     if (inbox_session_is_shared_subscription(s))
         f.group_bytes = usec_max(f.disk_bytes, usage.bytes);
     return f;
@@ -225,6 +226,7 @@ void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session
     s->tenant->footprint.disk_bytes += factor * own.disk_bytes;
     s->tenant->footprint.group_bytes += factor * own.group_bytes;
     s->tenant->footprint.key_bytes += factor * own.key_bytes;
+    s->tenant->footprint.name_bytes += factor * own.name_bytes;
     m->queues.key_bytes += factor * own.key_bytes;
 }
 

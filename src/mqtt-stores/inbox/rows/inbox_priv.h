@@ -169,6 +169,13 @@ static inline uint64_t inbox_session_memory_bytes(const struct inbox_session *s)
     return fixed_bytes + s->client_len + s->user_len + will_bytes;
 }
 
+/* What the session adds to inbox_footprint.name_bytes, beside its messages. The name of a group is a
+ * filter, for which its subscriptions count. */
+static inline uint64_t inbox_session_name_bytes(const struct inbox_session *s)
+{
+    return inbox_is_group(inbox_session_client(s)) ? 0 : inbox_long_name_bytes(s->client_len);
+}
+
 /* wire.c */
 void inbox_element_put(struct buf *b, const struct inbox_element *e);
 must_use bool inbox_element_next(struct codec_cursor *c, struct inbox_element *out);

@@ -109,6 +109,7 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
     s->tenant->stat.sessions -= inbox_session_group(s) == NULL;
     s->tenant->stat.subs -= s->sub_count;
     s->tenant->footprint.memory_bytes -= inbox_session_memory_bytes(s) + inbox_subs_encoded(s).n;
+    s->tenant->footprint.name_bytes -= inbox_session_name_bytes(s);
     inbox_queue_count_usage(m, s, UINT64_MAX);
     inbox_group_free(inbox_session_group(s));
     for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++)

@@ -8,12 +8,14 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/core/footprint_priv.h"
 
+#include "base/budget.h"
 #include "base/hash.h"
 #include "dist/index.h"
 #include "stores/core/stores_priv.h"
 
 /* A tenant that has all the memory of a node stops at five sixths of the room. */
 #define MEMORY_FACTOR 5u
+#define NAMES_DIVISOR 4u /* of memory_max, for long client identifiers */
 #define ROUTE_BYTES 400u /* of a subscription with a short filter */
 
 /* The margin for a burst and for a start. The storage engine alone can take 64 MiB at once. */
@@ -23,6 +25,8 @@
 #define PLENTY_PERCENT 60u          /* below this use, no tenant is large enough to stop */
 #define ROOM_STEPS 256u             /* coarse, so that a node rarely has to announce its room */
 #define FRESH_USEC (20 * USEC_MSEC) /* one client can add 100 MB of state in a second */
+
+_Static_assert(STORES_CHEAP_CLIENT_LEN_MAX == INBOX_CHEAP_CLIENT_LEN_MAX, "one limit");
 
 uint64_t stores_footprint_id(struct str tenant)
 {
@@ -104,8 +108,29 @@ bool stores_footprint_lacks_local_memory(const struct stores_client *c, struct s
     return exceeds_room(c, tenant, stores_footprint_own_room(c));
 }
 
+/* The measurement of the real memory would come too late for these: the engine needs most of it only when
+ * it merges files. So they have a limit of their own, in which the largest tenant stops first. */
+bool stores_footprint_lacks_room_for_name(const struct stores_client *c, struct str tenant,
+                                          size_t client_len, uint64_t tenant_memory_max)
+{
+    const struct stores *s = c->stores;
+    if (likely(client_len <= INBOX_CHEAP_CLIENT_LEN_MAX))
+        return false;
+
+    const struct stores_footprint_table *all =
+        atomic_load_explicit(&s->footprints.table, memory_order_acquire);
+    uint64_t held = stores_footprint_find(all, stores_footprint_id(tenant)).name_bytes;
+    uint64_t free_bytes = usec_until(all != NULL ? all->name_bytes : 0,
+                                     budget_limit(s->conf.host.memory) / NAMES_DIVISOR);
+
+    bool is_over_own_limit = tenant_memory_max != 0 && held >= tenant_memory_max;
+    return is_over_own_limit || held / BUDGET_SHARE_FACTOR >= free_bytes ||
+           stores_footprint_lacks_memory(c, tenant);
+}
+
 struct inbox_limits stores_footprint_limits(const struct stores_client *c, struct str tenant,
-                                            const struct stores_queue_limits *of_tenant)
+                                            const struct stores_queue_limits *of_tenant,
+                                            size_t client_len_max)
 {
     const struct stores *s = c->stores;
     struct inbox_limits limits = {
@@ -125,5 +150,7 @@ struct inbox_limits stores_footprint_limits(const struct stores_client *c, struc
                                                .disk_bytes = f.disk_bytes,
                                                .group_bytes = f.group_bytes,
                                                .disk_bytes_max = of_tenant->stored_bytes_max};
+    limits.share.lacks_memory =
+        stores_footprint_lacks_room_for_name(c, tenant, client_len_max, of_tenant->memory_max);
     return limits;
 }

@@ -14,6 +14,7 @@ struct stores_footprint_entry {
 /* Ordered by id. A table never changes after its loop has published it, so all loops read it in place. */
 struct stores_footprint_table {
     size_t count;
+    uint64_t name_bytes; /* of all tenants */
     struct stores_footprint_entry entry[];
 };
 
@@ -36,4 +37,5 @@ uint64_t stores_footprint_own_room(const struct stores_client *c);
 
 /* The limits for an insert into queues of this tenant, or a question about them. */
 struct inbox_limits stores_footprint_limits(const struct stores_client *c, struct str tenant,
-                                            const struct stores_queue_limits *of_tenant);
+                                            const struct stores_queue_limits *of_tenant,
+                                            size_t client_len_max);

@@ -254,6 +254,7 @@ static void batch_send(struct batch *batch)
         batch_send(rest);
         return;
     }
+    batch->step.command_len = batch->op.bytes.n;
     stores_broadcast_count_step(batch->insert, batch->step, 1);
     stores_op_send(&batch->op);
 }

@@ -81,10 +81,7 @@ static bool needs_steps(const struct stores_insert *insert, const struct codec_m
         return true;
 
     /* Two hundred of the longest client identifiers exceed a command, and no receiver would get the message. */
-    size_t names_len = 0;
-    for (size_t i = 0; i < count; i++)
-        names_len += r[i].client.n;
-    if (names_len > STEP_BYTES)
+    if (stores_receivers_weight(r, count) > STORES_STEP_RECEIVERS)
         return true;
 
     if (msg->payload.n * (count - 1) <= AT_ONCE_BYTES_MAX)

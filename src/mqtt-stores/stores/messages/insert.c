@@ -32,6 +32,14 @@ static bool must_be_stored_once(const struct stores_receiver *r, size_t count)
     return false;
 }
 
+static size_t longest_name(const struct stores_receiver *r, size_t count)
+{
+    size_t len = 0;
+    for (size_t i = 0; i < count; i++)
+        len = usec_max(len, r[i].client.n);
+    return len;
+}
+
 /* Makes this loop of this process the publisher of the message, so that inboxes recognise a
  * repetition. Inserts before the oldest one in progress never come again. */
 static void number_insert(struct stores_client *c, struct stores_insert *insert,
@@ -71,15 +79,17 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .floor = from->floor,
         .is_for_connected = from->is_for_connected,
         .is_long = stores_can(c, FORMAT_CAN_LONG_QUEUES),
-        .limits = stores_footprint_limits(c, tenant, &from->limits),
+        .limits = stores_footprint_limits(c, tenant, &from->limits, longest_name(r, count)),
         .is_unrepeatable = has_rules && (from->is_will || from->is_acknowledged),
         .is_never_dropped = msg->is_retried,
         .has_copies = from->has_copies,
         .is_compact = stores_can(c, FORMAT_CAN_BROADCASTS),
         .awaits_handover = msg->qos == 0 && stores_can(c, FORMAT_CAN_ORDERED_QOS0),
     };
-    if (from->is_moved)
+    if (from->is_moved) {
         m.limits.disk_max = 0;
+        m.limits.share.lacks_memory = false;
+    }
     if (msg->has_expiry && !from->is_awaited && stores_can(c, FORMAT_CAN_QUEUE_EXPIRY))
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;
     if (m.publisher == 0 && must_be_stored_once(r, count))

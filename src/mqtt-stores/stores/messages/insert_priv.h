@@ -27,8 +27,9 @@ struct stores_insert {
 /* A command for some receivers of an insert. */
 struct stores_step {
     size_t receiver_count;
-    size_t head_len; /* the bytes before the receivers */
-    bool is_bare;    /* it omits the bytes of the message */
+    size_t head_len;    /* the bytes before the receivers */
+    size_t command_len; /* when it was sent */
+    bool is_bare;       /* it omits the bytes of the message */
 };
 
 /* insert.c */

@@ -88,7 +88,7 @@ void stores_broadcast_count_step(struct stores_insert *insert, struct stores_ste
         return;
 
     all->sent_receivers += (size_t)change * step.receiver_count;
-    all->sent_bytes += (size_t)change * step.head_len;
+    all->sent_bytes += (size_t)change * step.command_len;
     if (step.is_bare && insert->broadcast != NULL)
         insert->broadcast->bare_count += (size_t)change;
     if (change < 0)

@@ -114,7 +114,8 @@ void stores_room_ask(struct stores_client *c, const struct stores_session *queue
     q->op.is_query = true;
     q->op.deadline = usec_add(net_loop_now(c->net), CONTACT_ELECTION_USEC);
     inbox_key(&q->op.key, queue->tenant, queue->client);
-    const struct inbox_limits limits = stores_footprint_limits(c, queue->tenant, &of_tenant);
+    const struct inbox_limits limits =
+        stores_footprint_limits(c, queue->tenant, &of_tenant, queue->client.n);
     inbox_query_room(&q->op.bytes,
                      &(struct inbox_ref){queue->tenant, queue->client, queue->incarnation, 0}, size,
                      &limits);

@@ -153,12 +153,18 @@ static void owner_found(void *arg, enum outcome outcome, const struct directory_
     subscribe_end(op);
 }
 
+static bool lacks_memory_for_session(const struct offline_subscribe *op)
+{
+    return stores_footprint_lacks_memory(op->stores, op->tenant.view) ||
+           stores_footprint_lacks_room_for_name(op->stores, op->tenant.view, op->client.view.n,
+                                                budget_limit(&op->broker_tenant->memory));
+}
+
 /* An existing session keeps its expiry and its user. */
 static void session_found(void *arg, enum outcome outcome, const struct stores_session_info *s)
 {
     struct offline_subscribe *op = arg;
-    if (outcome == OUTCOME_E_NO_SESSION &&
-        stores_footprint_lacks_memory(op->stores, op->tenant.view))
+    if (outcome == OUTCOME_E_NO_SESSION && lacks_memory_for_session(op))
         outcome = OUTCOME_E_LIMIT;
     if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SESSION) {
         op->outcome = outcome;
