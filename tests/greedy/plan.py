@@ -15,7 +15,7 @@ SIZES = {
     "subscribers": (3, [1000, 3000]),
     "publishers": (2, [300, 1000]),
     "connections": (2, [40, 300, 1000]),
-    "id_length": (16, [2000, 20000, 65000]),
+    "id_length": (16, [1000, 4000, 65000]),
     "user_length": (8, [1000, 30000]),
     "filters": (2, [10000]),
     "topic_length": (0, [800, 4096]),
@@ -53,13 +53,14 @@ ADMIN_PORTS = ("http", "https")
 # The units that a stream repeats, with the listeners that understand them. streams.py builds them.
 UNIT_LISTENERS = {**dict.fromkeys(["connect", "pingreq", "publish", "publish_qos2", "pubrel", "subscribe", "unsubscribe"], MQTT_LISTENERS),
                   **dict.fromkeys(["ws_ping", "ws_pong", "ws_empty", "upgrade"], WEBSOCKETS),
-                  **dict.fromkeys(["console_file", "open_route", "wrong_sign_in"], ADMIN_PORTS),
+                  **dict.fromkeys(["console_file", "open_route", "no_request", "wrong_sign_in"], ADMIN_PORTS),
                   "tls_hello": ("tls", "wss", "https"), "proxy_header": ("proxy",)}
 
 # By subject and actor: small units that a node must answer or skip, and large ones that it must collect.
 UNITS = {
     ("answers", "client"): ["pingreq", "pingreq", "pingreq", "publish", "publish_qos2", "pubrel", "subscribe", "unsubscribe", "ws_ping"],
-    ("answers", "stranger"): ["ws_ping", "ws_ping", "ws_pong", "ws_empty", "console_file", "console_file", "open_route", "wrong_sign_in"],
+    ("answers", "stranger"): ["ws_ping", "ws_ping", "ws_pong", "ws_empty", "console_file", "console_file", "open_route", "no_request",
+                              "wrong_sign_in"],
     ("unfinished", "client"): ["publish", "publish", "publish_qos2", "subscribe"],
     ("unfinished", "stranger"): ["connect", "connect", "connect", "upgrade", "tls_hello", "proxy_header", "wrong_sign_in"],
 }

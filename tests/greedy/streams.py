@@ -53,6 +53,7 @@ def build_unit(shapes, connection, number):
         "proxy_header": lambda: b"\r\n\r\n\0\r\nQUIT\n\x21\x11" + struct.pack(">H", 15 + padding) + bytes(12) + b"\4" + text(bytes(padding)),
         "console_file": lambda: http_request("GET /console/app.js"),
         "open_route": lambda: http_request("GET /metrics"),
+        "no_request": lambda: b"N" * padding + b"\r\n\r\n",
         "wrong_sign_in": lambda: http_request("POST /console/session", CONSOLE_HEADER, json.dumps({"user": "u", "password": "p" * padding}).encode()),
     }
     return others[plan.unit]()

@@ -87,7 +87,6 @@ static void replace_error_page(struct http_conn *c)
     char head[16] = "";
     unsigned status = 0;
     (void)evbuffer_copyout(out, head, sizeof head - 1);
-    c->has_error_page = false;
     if (sscanf(head, "HTTP/1.%*1u %3u", &status) != 1 || status < 400)
         return; /* status 100: the client may continue */
     const char *phrase = "Bad Request";
@@ -125,7 +124,11 @@ void http_error_pages_replace(void *arg)
     struct http_server *h = arg;
     for (struct list *x = h->waiting.next; x != &h->waiting; x = x->next) {
         struct http_conn *c = container_of(x, struct http_conn, link);
-        if (c->has_error_page)
-            replace_error_page(c);
+        if (!c->has_error_page)
+            continue;
+
+        /* In this order, or the new page would count as one of libevent, and be replaced for ever. */
+        replace_error_page(c);
+        c->has_error_page = false;
     }
 }

@@ -4,8 +4,9 @@ import contextlib
 import http.client
 import select
 import socket
+import ssl
 
-from api import ADMIN, READ, api_node, api_request, raw_request
+from api import ADMIN, READ, api_node, api_request, raw_request, with_api
 from deadlines import DEADLINE
 from waiting import retry
 
@@ -138,3 +139,18 @@ def test_new_connections_beside_many_with_pipelined_requests(w):
                 s.sendall(request * 40)
         for _ in range(5):
             assert api_request(port, "GET", "/readyz")[0] == 200
+
+
+def test_malformed_request_over_tls_gets_one_answer(w):
+    n = w.node()
+    certificate, key = n.certificate()
+    port = with_api(n, 'enableSSL = true; sslConfig: { certFile = "%s"; keyFile = "%s"; };' % (certificate, key))
+    n.start()
+
+    context = ssl.create_default_context(cafile=certificate)
+    with context.wrap_socket(socket.create_connection(("127.0.0.1", port), DEADLINE), server_hostname="127.0.0.1") as s:
+        s.sendall(b"NONSENSE\r\n\r\n")
+        answer = http.client.HTTPResponse(s)
+        answer.begin()
+        assert (answer.status, answer.read()) == (400, b"this is not a request of HTTP/1.1")
+    assert api_request(port, "GET", "/healthz", scheme="https", context=context) == (200, "ok\n")
