@@ -62,6 +62,7 @@ struct broker_member {
     uint8_t refusal;   /* a reason code for SUBACK; 0: none */
     bool is_querying;  /* for the routes of its group, or the definition of its queue */
     bool delays_detach;
+    size_t command_bytes; /* 0: it waits for no answer to a command */
     size_t name_len;
     char name[]; /* of the queue */
 };

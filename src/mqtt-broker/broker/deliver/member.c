@@ -25,6 +25,9 @@
 /* A restarted worker gives its library the handler together with the SUBSCRIBE. Until then the library
  * discards messages, and would empty the queue of the whole group. */
 #define RETURN_WAIT_USEC USEC_SEC
+#define COMMAND_BYTES 256u /* of a command without its names */
+#define WINDOW_BYTES (2u << 20)
+#define OWN_WINDOW_BYTES (4u << 10)
 #define VERIFY_USEC (10 * USEC_SEC) /* the queue cannot tell a node that it takes for dead */
 
 static bool member_eq(const void *item, const void *key)
@@ -240,10 +243,24 @@ bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_lease
 
 /* ---- commands ---- */
 
+static void command_begin(struct broker_member *m, const struct member_command *command)
+{
+    member_send(&m->machine, command);
+    m->command_bytes = COMMAND_BYTES + m->name_len + session_client_id(m->conn->session).n;
+    m->conn->loop->deliver.members.command_bytes += m->command_bytes;
+}
+
+static void command_end(struct broker_member *m, enum outcome outcome)
+{
+    m->conn->loop->deliver.members.command_bytes -= m->command_bytes;
+    m->command_bytes = 0;
+    member_answered(&m->machine, take_outcome(m, outcome));
+}
+
 static void command_done(void *arg, enum outcome outcome)
 {
     struct broker_member *m = arg;
-    member_answered(&m->machine, take_outcome(m, outcome));
+    command_end(m, outcome);
     if (outcome == OUTCOME_OK)
         broker_member_pass_claimed_on(m);
     if (m->machine.state != MEMBER_STOPPING || outcome != OUTCOME_OK)
@@ -253,7 +270,7 @@ static void command_done(void *arg, enum outcome outcome)
 static void join_done(void *arg, enum outcome outcome, const struct stores_leased *joined)
 {
     struct broker_member *m = arg;
-    member_answered(&m->machine, take_outcome(m, outcome));
+    command_end(m, outcome);
     m->refusal = outcome == OUTCOME_E_LIMIT ? CODEC_MQTT_RC_QUOTA_EXCEEDED : 0;
     m->options.member_max = 0; /* after SUBACK, it must not be refused */
     if (outcome == OUTCOME_OK) {
@@ -281,7 +298,7 @@ static void send_join(struct broker_member *m, const struct member_command *comm
         broker_member_end_waits(m);
         return;
     }
-    member_send(&m->machine, command);
+    command_begin(m, command);
     struct stores_join join = {.tenant = c->tenant->name.view,
                                .group = str_view(m->name, m->name_len),
                                .client = session_client_id(c->session),
@@ -309,7 +326,7 @@ static void send_progress(struct broker_member *m, const struct member_command *
     struct stores_session ref = broker_member_ref(m);
     struct stores_receiver own = broker_member_own_session(m);
     usec_t patience = command->may_wait ? net_pace_patience_max(m->conn->loop->net) : 0;
-    member_send(&m->machine, command);
+    command_begin(m, command);
     stores_group_progress(m->conn->loop->stores, &ref,
                           &(struct stores_progress){.credit = command->credit,
                                                     .role = command->role,
@@ -324,7 +341,7 @@ static void send_progress(struct broker_member *m, const struct member_command *
     m->subscriber_count = 0;
 }
 
-static void send_requests(struct broker_member *m)
+static void send_requests(struct broker_member *m, bool may_send_command)
 {
     struct broker_conn *c = m->conn;
     struct stores_session ref = broker_member_ref(m);
@@ -341,7 +358,7 @@ static void send_requests(struct broker_member *m)
         command.may_wait = false;
     if (member_must_hurry(&m->machine))
         stores_hurry(c->loop->stores, &ref);
-    if (command.kind == MEMBER_NO_COMMAND)
+    if (command.kind == MEMBER_NO_COMMAND || !may_send_command)
         return;
     if (command.kind == MEMBER_JOIN)
         send_join(m, &command);
@@ -395,11 +412,11 @@ static void begin_jobs(struct broker_conn *c)
 }
 
 /* Does what the state of the member allows. Returns false when it can be freed. */
-static bool member_advance(struct broker_member *m)
+static bool member_advance(struct broker_member *m, bool may_send_command)
 {
     broker_member_finish_stored(m);
     if (m->machine.state != MEMBER_GONE) {
-        send_requests(m);
+        send_requests(m, may_send_command);
         return true;
     }
     give_up_claims(m);
@@ -408,24 +425,48 @@ static bool member_advance(struct broker_member *m)
            broker_topic_question_is_waiting(m->question);
 }
 
+/* A connection in ten thousand groups leaves all of them at once. So the commands of a loop share a window.
+ * A connection passes a full one while it has little in it; otherwise its own answers continue it. */
+static void advance_all(struct broker_conn *c, size_t own_bytes)
+{
+    const struct broker_loop *l = c->loop;
+    struct broker_member *last_sender = NULL;
+    bool may_send = true;
+    for (struct broker_member *m = c->deliver.members, *next; m; m = next) {
+        size_t before = m->command_bytes;
+        may_send = own_bytes < OWN_WINDOW_BYTES || l->deliver.members.command_bytes < WINDOW_BYTES;
+        bool is_needed = member_advance(m, may_send);
+        next = m->next;
+        if (!is_needed) {
+            member_free(m);
+            broker_conn_unref(c);
+        } else if (m->command_bytes > before) {
+            own_bytes += m->command_bytes;
+            last_sender = m;
+        }
+    }
+
+    /* Busy members at the head of the list must not starve the others. */
+    if (!may_send && last_sender)
+        make_last(last_sender);
+}
+
 void broker_member_turn_end(struct broker_conn *c)
 {
     broker_conn_ref(c);
     for (struct broker_member *m = c->deliver.members; m; m = m->next)
         if (m->machine.needs_successor)
             create_successor(m);
-    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+
+    size_t command_bytes = 0;
+    for (struct broker_member *m = c->deliver.members; m; m = m->next) {
         broker_role_update(m);
+        command_bytes += m->command_bytes;
+    }
+
     if (c->subscribing == 0 && !may_have_older_messages(c))
         begin_jobs(c);
-    for (struct broker_member *m = c->deliver.members, *next; m; m = next) {
-        bool is_needed = member_advance(m);
-        next = m->next;
-        if (is_needed)
-            continue;
-        member_free(m);
-        broker_conn_unref(c);
-    }
+    advance_all(c, command_bytes);
     broker_conn_unref(c);
 }
 

@@ -76,5 +76,6 @@ struct broker_deliver_loop {
             by_filter; /* and connection; one that has stopped can share that with its successor */
         struct net_timer timer;
         usec_t verify_at;
+        size_t command_bytes; /* of the commands of members that have no answer */
     } members;
 };
