@@ -5,7 +5,8 @@
  *
  * 1. A parcel exists until its owner has freed it, it is released, and its last call has ended.
  * 2. A node that takes no piece for CONTACT_SILENCE_USEC is left out, until it takes one again.
- * 3. Parcels for one node begin in their order. Those for other nodes pass them. */
+ * 3. Parcels for one node begin in their order. Those for other nodes pass them.
+ * 4. The pieces of a parcel count as open from its beginning, also those that wait for a later turn. */
 #include "base/mem.h"
 #include "cluster/link_priv.h"
 #include "contact/times.h"
@@ -14,6 +15,8 @@
 #define PIECE_BYTES ((size_t)64 << 10) /* each one proves progress, also on a slow line */
 /* For one node. It fills a long line, and fits into the queue of a link. */
 #define SENDING_BYTES_MAX ((size_t)16 << 20)
+/* For one node. The link copies them, and 8 MB for each of several nodes would make the turn long. */
+#define PIECES_PER_TURN 16u
 /* A message of QoS 0 is finished before its frames are made, at the end of the turn. */
 #define RELEASE_USEC (5 * USEC_MSEC)
 #define OPTIONAL_USEC_MIN (100 * USEC_MSEC)
@@ -23,6 +26,7 @@ struct route { /* the pieces on their way to one node */
     struct list link;
     struct uuid node;
     size_t open_count;
+    size_t turn_count; /* sent in this turn */
     usec_t progress_at;
     bool is_behind;  /* a parcel has gone on without it */
     bool is_awaited; /* by an earlier parcel, during start_waiting */
@@ -31,7 +35,8 @@ struct route { /* the pieces on their way to one node */
 struct receiver {
     struct cluster_parcel *parcel;
     struct uuid node;
-    size_t open_count; /* of its calls */
+    size_t open_count;   /* of its calls */
+    size_t unsent_count; /* the pieces among them that wait for a later turn */
     bool is_optional, has_failed;
 };
 
@@ -74,7 +79,7 @@ static struct route *route_find(const struct cluster_link *l, const struct uuid 
     return NULL;
 }
 
-static void route_add_piece(struct cluster_link *l, const struct uuid *node)
+static void route_add_pieces(struct cluster_link *l, const struct uuid *node, size_t count)
 {
     struct route *route = route_find(l, node);
     if (route == NULL) {
@@ -83,14 +88,14 @@ static void route_add_piece(struct cluster_link *l, const struct uuid *node)
         route->progress_at = net_loop_input_now(l->conf.loop);
         list_push_back(&l->parcels.routes, &route->link);
     }
-    route->open_count++;
+    route->open_count += count;
 }
 
-static void route_end_piece(struct cluster_link *l, const struct uuid *node)
+static void route_remove_pieces(struct route *route, size_t count)
 {
-    struct route *route = route_find(l, node);
-    route->progress_at = net_loop_now(l->conf.loop);
-    if (--route->open_count > 0)
+    must(route->open_count >= count);
+    route->open_count -= count;
+    if (route->open_count > 0)
         return;
     list_del(&route->link);
     mem_free(route);
@@ -135,7 +140,9 @@ static void on_call_end(void *arg, int outcome, struct str reply)
 static void on_piece_end(void *arg, int outcome, struct str reply)
 {
     struct receiver *r = arg;
-    route_end_piece(r->parcel->l, &r->node);
+    struct route *route = route_find(r->parcel->l, &r->node);
+    route->progress_at = net_loop_now(r->parcel->l->conf.loop);
+    route_remove_pieces(route, 1);
     on_call_end(r, outcome, reply);
 }
 
@@ -156,24 +163,73 @@ static bool is_left_out(const struct receiver *r)
            (r->is_optional && route != NULL && route->is_behind);
 }
 
-static void send_pieces(struct receiver *r)
+static size_t piece_count(const struct cluster_parcel *p)
+{
+    return (p->bytes.n + PIECE_BYTES - 1) / PIECE_BYTES;
+}
+
+static void plan_pieces(struct receiver *r)
+{
+    r->has_failed = is_left_out(r);
+    if (r->has_failed)
+        return;
+
+    r->open_count = r->unsent_count = piece_count(r->parcel);
+    route_add_pieces(r->parcel->l, &r->node, r->unsent_count);
+}
+
+static void drop_unsent_pieces(struct receiver *r)
+{
+    if (r->unsent_count == 0)
+        return;
+
+    route_remove_pieces(route_find(r->parcel->l, &r->node), r->unsent_count);
+    r->open_count -= r->unsent_count;
+    r->unsent_count = 0;
+}
+
+static void send_next_piece(struct receiver *r, struct buf *head)
 {
     struct cluster_parcel *p = r->parcel;
-    struct buf head = {0};
-    r->has_failed = is_left_out(r);
-    for (size_t at = 0; at < p->bytes.n && !r->has_failed; at += PIECE_BYTES) {
-        request_begin(p, PARCEL_PIECE, &head);
-        buf_put_u32(&head, (uint32_t)p->bytes.n);
-        buf_put_u32(&head, (uint32_t)at);
+    size_t at = (piece_count(p) - r->unsent_count) * PIECE_BYTES;
+    request_begin(p, PARCEL_PIECE, head);
+    buf_put_u32(head, (uint32_t)p->bytes.n);
+    buf_put_u32(head, (uint32_t)at);
 
-        struct cluster_call c = call_of(r, &head);
-        c.priority = CLUSTER_PRIORITY_PARCEL;
-        c.timeout = LINK_TIMEOUT_MAX;
-        c.payload_tail = str_view(p->bytes.p + at, usec_min(PIECE_BYTES, p->bytes.n - at));
-        if (call(r, &c, on_piece_end))
-            route_add_piece(p->l, &r->node);
+    struct cluster_call c = call_of(r, head);
+    c.priority = CLUSTER_PRIORITY_PARCEL;
+    c.timeout = LINK_TIMEOUT_MAX;
+    c.payload_tail = str_view(p->bytes.p + at, usec_min(PIECE_BYTES, p->bytes.n - at));
+    if (!call(r, &c, on_piece_end))
+        return;
+
+    r->open_count--; /* the call has counted the piece once more */
+    r->unsent_count--;
+}
+
+/* Returns whether pieces are left for a later turn. */
+static bool send_pieces(struct link_parcels *all)
+{
+    struct buf head = {0};
+    bool has_more = false;
+    list_each_item (route, &all->routes, struct route, link)
+        route->turn_count = 0;
+
+    list_each_item (p, &all->sending, struct cluster_parcel, link) {
+        for (struct receiver *r = p->receiver; r < p->receiver + p->receiver_count; r++) {
+            struct route *route = route_find(p->l, &r->node);
+            while (r->unsent_count > 0 && !r->has_failed && route->turn_count < PIECES_PER_TURN) {
+                route->turn_count++;
+                send_next_piece(r, &head);
+            }
+            if (r->has_failed)
+                drop_unsent_pieces(r);
+            has_more |= r->unsent_count > 0;
+        }
     }
+
     buf_deinit(&head);
+    return has_more;
 }
 
 static void announce(struct cluster_parcel *p)
@@ -238,6 +294,8 @@ static void leave_slow_nodes_out(struct cluster_parcel *p)
 
 static void leave_queue(struct cluster_parcel *p)
 {
+    for (size_t i = 0; i < p->receiver_count; i++)
+        drop_unsent_pieces(&p->receiver[i]);
     list_del(&p->link);
     p->state = PARCEL_ARRIVED;
 }
@@ -269,7 +327,7 @@ static void start_waiting(struct link_parcels *all)
         p->state = PARCEL_SENDING;
         p->began_at = net_loop_now(p->l->conf.loop);
         for (size_t i = 0; i < p->receiver_count; i++)
-            send_pieces(&p->receiver[i]);
+            plan_pieces(&p->receiver[i]);
     }
 }
 
@@ -315,6 +373,8 @@ static void on_send_timer(void *arg, usec_t now)
         p->arrived(p->arg);
     }
     start_waiting(&l->parcels);
+    if (send_pieces(&l->parcels))
+        check_soon(l, 1);
     if (!list_empty(&l->parcels.sending) || !list_empty(&l->parcels.waiting))
         check_soon(l, CHECK_USEC);
     if (!list_empty(&l->parcels.freed))

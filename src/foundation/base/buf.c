@@ -7,6 +7,8 @@
 #include "base/mem.h"
 
 #define BUF_MIN 64 /* size of the first allocation */
+#define LARGE_BYTES ((size_t)1 << 20)
+#define LARGE_SPARE_DIVISOR 16u
 
 uint8_t *buf_reserve(struct buf *b, size_t n)
 {
@@ -16,6 +18,10 @@ uint8_t *buf_reserve(struct buf *b, size_t n)
             must(cap <= SIZE_MAX / 2);
             cap *= 2;
         }
+
+        /* A message of 8 MiB passes a dozen buffers. With its header, each would take 16 MiB. */
+        if (n > LARGE_BYTES && n > b->cap)
+            cap = b->n + n + n / LARGE_SPARE_DIVISOR;
         b->p = mem_resize(b->p, cap);
         b->cap = cap;
     }

@@ -42,9 +42,11 @@
 extern char **environ;
 
 /* Read by jemalloc.  Without a background thread, jemalloc returns memory only during other calls,
- * so an idle process would keep the memory of clients that have left. */
+ * so an idle process would keep the memory of clients that have left.  Above oversize_threshold, it
+ * would return a buffer at once, and each copy of a large message would pay for fresh pages. */
 extern const char *malloc_conf;
-const char *malloc_conf = "background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0";
+const char *malloc_conf =
+    "background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0,oversize_threshold:0";
 
 struct options {
     const char *file;

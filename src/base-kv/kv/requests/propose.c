@@ -23,6 +23,7 @@
 #define TRIAL_WAITS 3
 #define PAUSE_BEATS ((usec_t)50)
 #define PAUSE_DOUBLINGS_MAX 3
+#define LARGE_ENTRY_BYTES (2u << 20)
 #define ENTRY_TIME_AGE_MAX USEC_MSEC /* the resolution of an hlc */
 
 void kv_propose_soon(struct kv_replica *r)
@@ -251,12 +252,31 @@ static void on_beat(void *arg)
     kv_propose_soon_if_queued(arg);
 }
 
+static void on_next_turn(void *arg, usec_t now)
+{
+    (void)now;
+    kv_propose_soon_if_queued(arg);
+}
+
+/* A large entry has been copied several times on its way here, and the log and each follower get further
+ * copies. Together these would make one long turn. */
+static bool waits_for_next_turn(struct kv_replica *r, struct kv_entry *e)
+{
+    usec_t now = kv_loop_now(r->loop);
+    if (e->payload.n < LARGE_ENTRY_BYTES || (e->put_off_at != 0 && e->put_off_at < now))
+        return false;
+
+    e->put_off_at = now;
+    net_timer_set(r->loop->net, &r->requests.turn_timer, now + 1);
+    return true;
+}
+
 /* The entry that may be proposed now, or NULL. */
 struct kv_entry *kv_propose_next(struct kv_replica *r)
 {
     struct kv_requests_replica *q = &r->requests;
     struct kv_entry *e = list_first(&q->queued, struct kv_entry, link);
-    if (!e || r->life.is_closed || q->in_flight_count >= IN_FLIGHT_MAX)
+    if (!e || r->life.is_closed || q->in_flight_count >= IN_FLIGHT_MAX || waits_for_next_turn(r, e))
         return NULL;
 
     bool is_complete = e->payload.n >= PATIENT_BYTES_MAX || e->link.next != &q->queued;
@@ -380,6 +400,7 @@ static void on_machine_tick(void *arg, usec_t now)
 
 void kv_propose_init(struct kv_replica *r)
 {
+    net_timer_init(&r->requests.turn_timer, on_next_turn, r);
     list_init(&r->requests.queued);
     list_init(&r->proposing_link);
     list_init(&r->requests.appended);
@@ -389,6 +410,7 @@ void kv_propose_init(struct kv_replica *r)
 
 void kv_propose_deinit(struct kv_replica *r)
 {
+    net_timer_del(r->loop->net, &r->requests.turn_timer);
     list_del(&r->proposing_link);
     net_defer_del(&r->requests.beat);
 }

@@ -15,6 +15,7 @@ struct kv_entry {
     uint32_t patient_batch_count; /* batches that may wait, although somebody waits for them */
     bool has_waited;              /* with such a batch */
     usec_t stamped_at;            /* when the time in the payload was set */
+    usec_t put_off_at;            /* the turn in which a large entry was first due; 0: none */
     usec_t leases_end_at;         /* of the readers that may lack this entry (lease.c) */
     uint64_t index, term;         /* 0: not proposed yet */
 };

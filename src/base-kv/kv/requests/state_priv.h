@@ -37,8 +37,9 @@ struct kv_requests_replica {
     unsigned vain_wait_count;      /* waits in a row that brought no further commands */
     usec_t waits_again_at;         /* after too many of these */
     unsigned pause_doublings;
-    struct net_defer beat; /* ends the wait of the first queued entry */
-    struct kv_entry *tick; /* the machine's own commands */
+    struct net_defer beat;       /* ends the wait of the first queued entry */
+    struct net_timer turn_timer; /* for a large entry */
+    struct kv_entry *tick;       /* the machine's own commands */
     struct kv_senders senders;
     struct kv_lease lease;
     struct kv_lag lag;
