@@ -481,7 +481,13 @@ static void read_input(struct net_stream *s)
         return;
 
     handle_input(s, base, kept, n, ws_result);
-    if (s->stage == NET_STREAM_OPEN && net_stream_has_pending(s) && wanted_events(s) & EV_READ)
+    if (s->stage != NET_STREAM_OPEN || !net_stream_has_pending(s) || !(wanted_events(s) & EV_READ))
+        return;
+
+    /* OpenSSL reads ahead, so it always holds bytes of a peer that sends faster than we read. */
+    if (net_loop_is_turn_long(l))
+        net_stream_read_in_next_turn(s);
+    else
         net_stream_schedule(s, NET_STREAM_TODO_READ);
 }
 

@@ -136,6 +136,7 @@ bool net_stream_has_pending(const struct net_stream *s);
 void net_stream_charge_read_rate(struct net_stream *s, size_t n);
 /* The same, and pauses reading if the bytes exceed the rate. */
 void net_stream_throttle_input(struct net_stream *s, size_t n);
+void net_stream_read_in_next_turn(struct net_stream *s);
 /* Counts n written bytes, and pauses writing if they exceed the write rate. */
 void net_stream_written_add(struct net_stream *s, size_t n);
 /* Resumes reading and writing if their rates allow it again. */

@@ -63,6 +63,14 @@ void net_stream_throttle_input(struct net_stream *s, size_t n)
         s->ops->on_throttled(s->arg);
 }
 
+void net_stream_read_in_next_turn(struct net_stream *s)
+{
+    s->read_clock = usec_max(s->read_clock, s->loop->now + 1);
+    net_stream_extra(s)->is_read_throttled = true;
+    throttle_set_timer(s);
+    net_stream_update_events(s);
+}
+
 void net_stream_written_add(struct net_stream *s, size_t n)
 {
     struct net_stream_extra *extra = s->extra;

@@ -28,6 +28,8 @@ struct identity {
 
 #define RECORD_LAYER_FAILURE 313 /* SSL_R_RECORD_LAYER_FAILURE, from OpenSSL 3.2 on */
 
+#define READ_RECORDS_MAX 512u
+
 struct net_tls_link {
     SSL *ssl;
     struct net_tls *tls;
@@ -160,7 +162,9 @@ ssize_t net_tls_link_read(struct net_tls_link *k, void *p, size_t cap)
     size_t n = 0;
     if (unlikely(k->has_ended))
         return k->end_result;
-    while (n < cap) {
+
+    /* A record may have a single byte. */
+    for (unsigned count = 0; n < cap && count < READ_RECORDS_MAX; count++) {
         size_t got;
         clear_errors();
         int r = SSL_read_ex(k->ssl, (uint8_t *)p + n, cap - n, &got);

@@ -160,6 +160,7 @@ static int ctx_configure(struct net_tls *t, SSL_CTX *ctx, char *out_error)
     SSL_CTX_set_mode(ctx, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER |
                               SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_set_read_ahead(ctx, 1);
+    net_tls_limit_key_updates(ctx);
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     if (c->ciphers && SSL_CTX_set_cipher_list(ctx, c->ciphers) != 1)
         return load_error(out_error, -EINVAL, "cipher list", c->ciphers);

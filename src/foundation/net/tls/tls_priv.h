@@ -19,6 +19,9 @@ void *net_tls_resume_chain(const void *ssl);
 /* Call it before the SSL object is freed. */
 void net_tls_resume_release(void *ssl);
 
+/* key_update.c: sets up an SSL_CTX. */
+void net_tls_limit_key_updates(void *ctx);
+
 /* file.c: loads a certificate with its chain and its key from PEM files into an SSL_CTX.
  * Returns 0, or -EINVAL, -ENOENT or -EACCES with one sentence in out_error. */
 must_use int net_tls_pair_load(void *ctx, const char *cert, const char *key,

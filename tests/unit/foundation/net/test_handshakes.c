@@ -1,5 +1,6 @@
 /* Many TLS handshakes at once.  SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
+#include <openssl/ssl.h>
 #include <poll.h>
 #include <sys/resource.h>
 #include <unistd.h>
@@ -111,6 +112,47 @@ START_TEST(stalled_handshakes_are_bounded_and_lock_nobody_out)
 }
 END_TEST
 
+/* Returns the result of reading one byte that the client has sent after so many updates of its keys. */
+static ssize_t read_after_key_updates(unsigned count)
+{
+    int ends[2];
+    ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends), 0);
+    struct net_tls *st = server_tls(NET_TLS_VERIFY_NONE), *ct = client_tls(NULL);
+    struct net_tls_link *server = net_tls_link_new(st, ends[0], NULL);
+    SSL *client = net_tls_ssl_new(ct);
+    ck_assert_int_eq(SSL_set_fd(client, ends[1]), 1);
+    for (int step = 0; step < 3; step++) {
+        (void)SSL_connect(client);
+        (void)!net_tls_link_handshake(server, NULL);
+    }
+
+    for (unsigned i = 0; i < count; i++) {
+        ck_assert_int_eq(SSL_key_update(client, SSL_KEY_UPDATE_NOT_REQUESTED), 1);
+        ck_assert_int_eq(SSL_do_handshake(client), 1);
+    }
+    char byte = 'x';
+    ck_assert_int_eq(SSL_write(client, &byte, 1), 1);
+    ssize_t result = net_tls_link_read(server, &byte, 1);
+
+    SSL_free(client);
+    net_tls_link_free(server);
+    close(ends[0]);
+    close(ends[1]);
+    net_tls_unref(st);
+    net_tls_unref(ct);
+    return result;
+}
+
+START_TEST(a_flood_of_key_updates_ends_the_connection)
+{
+    certs_make();
+    ck_assert_int_eq(read_after_key_updates(16), 1);
+    ssize_t result = read_after_key_updates(100);
+    ck_assert(result <= 0 && result != -EAGAIN);
+    certs_remove();
+}
+END_TEST
+
 Suite *handshakes_suite(void)
 {
     Suite *s = suite_create("handshakes");
@@ -118,6 +160,7 @@ Suite *handshakes_suite(void)
     tcase_set_timeout(t, 120);
     tcase_add_test(t, a_storm_of_handshakes_takes_many_turns);
     tcase_add_test(t, stalled_handshakes_are_bounded_and_lock_nobody_out);
+    tcase_add_test(t, a_flood_of_key_updates_ends_the_connection);
     suite_add_tcase(s, t);
     return s;
 }
