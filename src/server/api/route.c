@@ -100,11 +100,12 @@ static bool check_required(struct api_request *req)
     return true;
 }
 
-/* Reduces a name to its letters and digits, in lower case. */
+/* Reduces a name to its letters and digits, in lower case.  It reads only the beginning, as a header of a
+ * stranger is compared with hundreds of parameters. */
 static struct str normalize(struct str name, char out[NAME_MAX_SHOWN])
 {
     size_t n = 0;
-    for (size_t i = 0; i < name.n && n < NAME_MAX_SHOWN; i++)
+    for (size_t i = 0; i < name.n && i < NAME_MAX_SHOWN; i++)
         if (isalnum((uint8_t)name.p[i]))
             out[n++] = (char)tolower((uint8_t)name.p[i]);
     return str_view(out, n);

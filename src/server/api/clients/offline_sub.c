@@ -109,7 +109,10 @@ static void attach_done(void *arg, const struct stores_attached *a)
     op->pending_subs = 1;
     for (void *at = NULL; codec_json_next(op->filters, &at, &filter, &j);) {
         struct stores_sub sub;
-        must(parse_sub(op, filter, j, &sub)); /* require_valid_subs has checked it */
+        if (!parse_sub(op, filter, j, &sub)) { /* a limit of the tenant has fallen meanwhile */
+            op->outcome = OUTCOME_E_LIMIT;
+            continue;
+        }
         op->pending_subs++;
         stores_sub(op->stores, &op->session, &sub, sub_done, op);
     }
