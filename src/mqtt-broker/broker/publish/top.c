@@ -193,7 +193,7 @@ struct top_request {
     size_t row_cap[BROKER_TOP_KINDS];
     struct broker_top_slow *slow;
     size_t slow_cap;
-    uint64_t queued_to_beat; /* `slow` has count_max queues of at least this length */
+    uint64_t queued_min; /* a shorter queue cannot enter `slow` any more */
     broker_top_cb *cb;
     void *arg;
 };
@@ -272,9 +272,9 @@ static void slow_add(void *arg, const struct broker_conn *c)
     /* An identifier can have 64 KiB, so it is copied only if its client may stay in the list. */
     if (req->top.slow_count == 2 * req->count_max) {
         slow_sort_and_trim(req);
-        req->queued_to_beat = req->slow[req->count_max - 1].queued;
+        req->queued_min = req->slow[req->count_max - 1].queued + 1;
     }
-    if (row.queued <= req->queued_to_beat)
+    if (row.queued < req->queued_min)
         return;
 
     req->slow = mem_grow(req->slow, &req->slow_cap, req->top.slow_count + 1, sizeof *req->slow);

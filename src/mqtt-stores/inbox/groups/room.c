@@ -90,12 +90,20 @@ static bool is_caught_up(const struct inbox_session *s, const struct inbox_need 
            of_groups / CAUGHT_UP_GROUPS_DISK_FACTOR + need->size < left;
 }
 
+/* An empty queue always takes a message, and that of a connected client a few. */
+static bool lacks_memory_for_name(const struct inbox_session *s, const struct inbox_need *need)
+{
+    if (!(need->flags & INBOX_FLAG_LACKS_MEMORY))
+        return false;
+    uint64_t bytes = inbox_queue_footprint(s).name_bytes;
+    return bytes > (inbox_session_is_connected(s) ? CAUGHT_UP_BYTES : 0);
+}
+
 /* Tells whether the queue stays below `factor` times the free budget, and its tenant within its share. */
 static bool is_within_share(const struct inbox_machine *m, const struct inbox_session *s,
                             const struct inbox_need *need, unsigned factor)
 {
-    bool has_costly_keys = s->client_len > INBOX_CHEAP_CLIENT_LEN_MAX;
-    if ((need->flags & INBOX_FLAG_LACKS_MEMORY) && has_costly_keys && inbox_queue_count(s) > 0)
+    if (lacks_memory_for_name(s, need))
         return false;
     if (need->disk_max == 0 && need->tenant_bytes_max == 0)
         return true;

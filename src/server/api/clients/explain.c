@@ -239,8 +239,8 @@ static enum reach decide_reach(const struct explain *ex, char why[256])
             "the queue of its session is full: messages are dropped until the client takes some");
     else if (ex->lacks_room)
         snprintf(why, 256,
-                 "its session has no room within maxQueueBytes, maxStoredBytes or the disk budget: "
-                 "messages are dropped");
+                 "its session has no room within maxQueueBytes, maxStoredBytes, the disk budget or "
+                 "the memory for long identifiers: messages are dropped");
     else if (ex->direct_count == 0) {
         snprintf(why, 256, "a shared subscription gives each message to one of its members");
         return REACH_MAYBE;
