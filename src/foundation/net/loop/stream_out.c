@@ -393,6 +393,9 @@ void net_loop_flush(struct net_loop *l)
         if (net_stream_out_len(s) > 0) /* an owner takes the buffer also if it has no answer yet */
             s->output_at = l->now;
         if (s->is_blocked) {
+            /* Otherwise megabytes of tiny messages would get their frames in one later turn. */
+            if (s->ws && s->out)
+                ws_frame_output(s);
             watermarks_check(s);
             net_stream_update_charge(s);
         } else {
