@@ -34,6 +34,8 @@ struct stack {
 struct readings {
     uint64_t allocated_bytes;
     uint64_t allocated_bytes_max; /* the reader may reset it */
+    uint64_t allocated_bytes_min; /* the reader may reset it */
+    uint64_t rise_bytes_max;      /* above the minimum until then; the reader may reset it */
     uint64_t turn_count;
     uint64_t turn_usec_max; /* the reader may reset it */
     struct stack longest_turn;
@@ -180,6 +182,12 @@ static void *watch_allocator(void *unused)
         readings->allocated_bytes = bytes;
         if (bytes > readings->allocated_bytes_max)
             readings->allocated_bytes_max = bytes;
+        if (bytes < readings->allocated_bytes_min)
+            readings->allocated_bytes_min = bytes;
+
+        uint64_t lowest = readings->allocated_bytes_min;
+        if (bytes > lowest + readings->rise_bytes_max)
+            readings->rise_bytes_max = bytes - lowest;
         nanosleep(&(struct timespec){.tv_nsec = SAMPLE_INTERVAL_NSEC}, NULL);
     }
     return unused;

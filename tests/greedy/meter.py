@@ -10,7 +10,8 @@ Stack = ctypes.c_uint64 * 32
 
 
 class Readings(ctypes.Structure):
-    _fields_ = [("allocated_bytes", ctypes.c_uint64), ("allocated_bytes_max", ctypes.c_uint64), ("turn_count", ctypes.c_uint64),
+    _fields_ = [("allocated_bytes", ctypes.c_uint64), ("allocated_bytes_max", ctypes.c_uint64),
+                ("allocated_bytes_min", ctypes.c_uint64), ("rise_bytes_max", ctypes.c_uint64), ("turn_count", ctypes.c_uint64),
                 ("turn_usec_max", ctypes.c_uint64), ("longest_turn", Stack), ("crash", Stack)]
 
 

@@ -22,7 +22,7 @@ class Round:
         self.testbed = Testbed(plan, broker)
         self.findings, self.loads = [], []
         self.bystander = None
-        self.peak_bytes, self.began = 0, time.monotonic()
+        self.began = time.monotonic()
 
     def play(self):
         """Returns the findings."""
@@ -78,7 +78,6 @@ class Round:
     def must_stop(self, phase):
         """Checks for the findings after which further load would only drive a node into its cap."""
         peak = self.take_peak()
-        self.peak_bytes = max(self.peak_bytes, peak)
         if peak > self.plan.memory_max + checks.UNCOUNTED_BYTES:
             self.add(checks.excess_memory(peak, checks.allowed_bytes(self.plan, self.loads)), phase)
         if not self.has_found("node ends"):
@@ -113,7 +112,12 @@ class Round:
         are only lower bounds."""
         self.loads.append(load)
         spent = self.testbed.processor_seconds()
-        before = self.peak_bytes = max(node.meter.allocated_bytes for node in self.testbed.nodes)
+
+        # A node may still free memory of the last pass, which would hide the cost of this one. So it counts from the lowest point.
+        meters = [node.meter for node in self.testbed.nodes]
+        for meter in meters:
+            meter.allocated_bytes_min = meter.allocated_bytes
+            meter.rise_bytes_max = 0
 
         costs, complete_count = [], 0
         for step in load.plan.steps:
@@ -123,7 +127,7 @@ class Round:
             if is_complete and complete_count == len(costs):
                 complete_count += 1
 
-            costs.append(Cost(step, self.testbed.processor_seconds() - spent, self.peak_bytes - before))
+            costs.append(Cost(step, self.testbed.processor_seconds() - spent, max(meter.rise_bytes_max for meter in meters)))
             self.note("%s%s%s: %.2f s, %d MiB; %d of %d connections are open, with %d answers" % (
                 label, step, "" if is_complete else " (cut off)", costs[-1].seconds, costs[-1].bytes >> 20,
                 sum(not c.is_closed for c in load.connections), len(load.connections), sum(c.answer_count for c in load.connections)))
