@@ -247,7 +247,8 @@ struct inbox_tenant_share {
     bool is_enforced;
     uint64_t disk_bytes, group_bytes; /* as in struct inbox_footprint, over all ranges of a node */
     uint64_t disk_bytes_max;          /* 0: no limit */
-    bool lacks_memory; /* its queues beyond INBOX_CHEAP_CLIENT_LEN_MAX must not grow */
+    /* of inbox_footprint.name_bytes in one range; 0: no limit. At 1, no range has room. */
+    uint64_t name_bytes_max;
 };
 
 /* What the queues may hold. 0: no limit. */

@@ -378,8 +378,9 @@ static bool is_within_limits(const struct insert *insert, const struct inbox_ses
 static struct inbox_need need_of(const struct insert *insert)
 {
     const struct inbox_insert_message *f = &insert->fields;
-    return (struct inbox_need){insert->size,    f->flags,       f->disk_max,        f->disk_free,
-                               f->tenant_bytes, f->group_bytes, f->tenant_bytes_max};
+    return (struct inbox_need){insert->size,        f->flags,         f->disk_max,
+                               f->disk_free,        f->tenant_bytes,  f->group_bytes,
+                               f->tenant_bytes_max, f->name_bytes_max};
 }
 
 static bool is_within_budget(const struct insert *insert, const struct inbox_session *s)

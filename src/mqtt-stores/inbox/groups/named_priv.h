@@ -17,6 +17,7 @@ struct inbox_need {
     uint64_t size;
     uint64_t flags, disk_max, disk_free;                  /* of its insert */
     uint64_t tenant_bytes, group_bytes, tenant_bytes_max; /* with INBOX_FLAG_TENANT_SHARE */
+    uint64_t name_bytes_max;                              /* as in struct inbox_tenant_share */
 };
 
 /* named.c */

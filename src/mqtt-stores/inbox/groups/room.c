@@ -93,7 +93,7 @@ static bool is_caught_up(const struct inbox_session *s, const struct inbox_need 
 /* An empty queue always takes a message, and that of a connected client a few. */
 static bool lacks_memory_for_name(const struct inbox_session *s, const struct inbox_need *need)
 {
-    if (!(need->flags & INBOX_FLAG_LACKS_MEMORY))
+    if (need->name_bytes_max == 0 || s->tenant->footprint.name_bytes < need->name_bytes_max)
         return false;
     uint64_t bytes = inbox_queue_footprint(s).name_bytes;
     return bytes > (inbox_session_is_connected(s) ? CAUGHT_UP_BYTES : 0);
@@ -209,8 +209,7 @@ void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t siz
     inbox_put_ref(out, ref);
     inbox_put_u64(out, INBOX_TAG(room_query, flags),
                   (limits->is_rejecting ? INBOX_FLAG_REJECTING : 0u) |
-                      (limits->share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u) |
-                      (limits->share.lacks_memory ? INBOX_FLAG_LACKS_MEMORY : 0u));
+                      (limits->share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u));
     inbox_put_u64(out, INBOX_TAG(room_query, count_max), limits->count_max);
     inbox_put_u64(out, INBOX_TAG(room_query, byte_max), limits->byte_max);
     inbox_put_u64(out, INBOX_TAG(room_query, size), size);
@@ -219,6 +218,7 @@ void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t siz
     inbox_put_u64(out, INBOX_TAG(room_query, tenant_bytes), limits->share.disk_bytes);
     inbox_put_u64(out, INBOX_TAG(room_query, group_bytes), limits->share.group_bytes);
     inbox_put_u64(out, INBOX_TAG(room_query, tenant_bytes_max), limits->share.disk_bytes_max);
+    inbox_put_u64(out, INBOX_TAG(room_query, name_bytes_max), limits->share.name_bytes_max);
 }
 
 /* LOW ends the questions. A small message must not do so while a device repeats a larger one. */
@@ -277,14 +277,14 @@ static enum inbox_fill session_fill_for(const struct inbox_machine *m,
 void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *reply)
 {
     const struct inbox_room_query f = inbox_room_query_of(fields);
-    uint64_t share_flags = f.flags & (INBOX_FLAG_TENANT_SHARE | INBOX_FLAG_LACKS_MEMORY);
     const struct inbox_need need = {f.size,
-                                    INBOX_FLAG_KEPT_YIELD | share_flags,
+                                    INBOX_FLAG_KEPT_YIELD | (f.flags & INBOX_FLAG_TENANT_SHARE),
                                     f.disk_max,
                                     f.disk_free,
                                     f.tenant_bytes,
                                     f.group_bytes,
-                                    f.tenant_bytes_max};
+                                    f.tenant_bytes_max,
+                                    f.name_bytes_max};
     const struct inbox_session *s = inbox_session_find(m, f.ref.tenant, f.ref.client);
     if (s == NULL || (f.ref.incarnation != 0 && s->incarnation != f.ref.incarnation))
         buf_put_u8(reply, INBOX_FILL_LOW);

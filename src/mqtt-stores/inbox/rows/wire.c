@@ -200,7 +200,6 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                       (m->limits.ignores_kept ? INBOX_FLAG_KEPT_YIELD : 0u) |
                       (m->limits.takes_warnings ? INBOX_FLAG_TAKES_WARNINGS : 0u) |
                       (m->limits.share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u) |
-                      (m->limits.share.lacks_memory ? INBOX_FLAG_LACKS_MEMORY : 0u) |
                       (m->is_unrepeatable ? INBOX_FLAG_UNREPEATABLE : 0u) |
                       (m->is_never_dropped ? INBOX_FLAG_NEVER_DROPPED : 0u) |
                       (m->has_copies ? INBOX_FLAG_COPIES : 0u) |
@@ -215,6 +214,8 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
         inbox_put_u64(out, INBOX_TAG(insert_message, disk_free), m->limits.disk_free);
         inbox_put_u64(out, INBOX_TAG(insert_message, tenant_bytes), m->limits.share.disk_bytes);
         inbox_put_u64(out, INBOX_TAG(insert_message, group_bytes), m->limits.share.group_bytes);
+        inbox_put_u64(out, INBOX_TAG(insert_message, name_bytes_max),
+                      m->limits.share.name_bytes_max);
         inbox_put_u64(out, INBOX_TAG(insert_message, tenant_bytes_max),
                       m->limits.share.disk_bytes_max);
         inbox_put_u64(out, INBOX_TAG(insert_message, lifetime_ms), m->lifetime_ms);

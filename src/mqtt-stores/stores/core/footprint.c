@@ -108,24 +108,34 @@ bool stores_footprint_lacks_local_memory(const struct stores_client *c, struct s
     return exceeds_room(c, tenant, stores_footprint_own_room(c));
 }
 
-/* The measurement of the real memory would come too late for these: the engine needs most of it only when
+/* Returns what the long client identifiers of a tenant may take in all, or 0 if they must not grow.
+ *
+ * The measurement of the real memory would come too late for these: the engine needs most of it only when
  * it merges files. So they have a limit of their own, in which the largest tenant stops first. */
-bool stores_footprint_lacks_room_for_name(const struct stores_client *c, struct str tenant,
-                                          size_t client_len, uint64_t tenant_memory_max)
+static uint64_t name_bytes_max(const struct stores_client *c, struct str tenant,
+                               uint64_t tenant_memory_max)
 {
     const struct stores *s = c->stores;
-    if (likely(client_len <= INBOX_CHEAP_CLIENT_LEN_MAX))
-        return false;
-
     const struct stores_footprint_table *all =
         atomic_load_explicit(&s->footprints.table, memory_order_acquire);
     uint64_t held = stores_footprint_find(all, stores_footprint_id(tenant)).name_bytes;
     uint64_t free_bytes = usec_until(all != NULL ? all->name_bytes : 0,
                                      budget_limit(s->conf.host.memory) / NAMES_DIVISOR);
 
-    bool is_over_own_limit = tenant_memory_max != 0 && held >= tenant_memory_max;
-    return is_over_own_limit || held / BUDGET_SHARE_FACTOR >= free_bytes ||
-           stores_footprint_lacks_memory(c, tenant);
+    uint64_t max = held + free_bytes;
+    if (tenant_memory_max != 0)
+        max = usec_min(max, tenant_memory_max);
+
+    bool must_stop = held >= max || held / BUDGET_SHARE_FACTOR >= free_bytes ||
+                     stores_footprint_lacks_memory(c, tenant);
+    return must_stop ? 0 : max;
+}
+
+bool stores_footprint_lacks_room_for_name(const struct stores_client *c, struct str tenant,
+                                          size_t client_len, uint64_t tenant_memory_max)
+{
+    return unlikely(client_len > INBOX_CHEAP_CLIENT_LEN_MAX) &&
+           name_bytes_max(c, tenant, tenant_memory_max) == 0;
 }
 
 struct inbox_limits stores_footprint_limits(const struct stores_client *c, struct str tenant,
@@ -150,7 +160,9 @@ struct inbox_limits stores_footprint_limits(const struct stores_client *c, struc
                                                .disk_bytes = f.disk_bytes,
                                                .group_bytes = f.group_bytes,
                                                .disk_bytes_max = of_tenant->stored_bytes_max};
-    limits.share.lacks_memory =
-        stores_footprint_lacks_room_for_name(c, tenant, client_len_max, of_tenant->memory_max);
+
+    /* The range compares the limit too, as a burst exceeds it many times before the next census. */
+    if (unlikely(client_len_max > INBOX_CHEAP_CLIENT_LEN_MAX))
+        limits.share.name_bytes_max = usec_max(name_bytes_max(c, tenant, of_tenant->memory_max), 1);
     return limits;
 }

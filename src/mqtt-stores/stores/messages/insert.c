@@ -88,7 +88,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     };
     if (from->is_moved) {
         m.limits.disk_max = 0;
-        m.limits.share.lacks_memory = false;
+        m.limits.share.name_bytes_max = 0;
     }
     if (msg->has_expiry && !from->is_awaited && stores_can(c, FORMAT_CAN_QUEUE_EXPIRY))
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;
