@@ -107,6 +107,18 @@ def test_many_groups_stop_although_their_member_is_connected(w):
     assert_groups_leave_room(w, is_connected=True)
 
 
+def test_small_tenant_stores_although_another_has_exceeded_the_budget(w):
+    """A lower budget has the same effect as a burst into several ranges."""
+    n, = two_tenants(w, 'queue_disk_max = "5M";\n')
+    join(n, "red", "away", "away").disconnect(wait=True)
+    join(n, "blue", "meter", "meter").disconnect(wait=True)
+    fill(n, "red", ["away"] * 100)
+    n.edit('"5M"', '"4M"')
+    n.reload()
+    wait_alarm(n, r"queues use 1\d\d %")
+    assert_stores(n, "blue", "meter")
+
+
 def test_tenant_stops_at_its_stored_bytes(w):
     n, = two_tenants(w)
     checked_output(ctl(w, n, "tenant", "set", "red", "maxStoredBytes=1MiB"))
@@ -145,6 +157,13 @@ def test_long_client_identifier_allows_fewer_subscriptions(w):
     assert sorted(codes) == [1] * 241 + [QUOTA_EXCEEDED] * 9, codes
 
 
+def attempt_session(n, tenant, name):
+    """As store_session, but a clean session then ends it. That one is not stored, so it is always admitted."""
+    reason = store_session(n, tenant, name)
+    login(n, tenant, "x", name).disconnect(wait=True)
+    return reason
+
+
 def test_long_client_identifiers_have_a_limit_of_their_own(w):
     """A session with 60,000 bytes, its subscription and each of its messages count about 470 KB."""
     n, = two_tenants(w, of_red='maxMemory = "2M"; RejectWhenQueuesFull = true;')
@@ -153,9 +172,8 @@ def test_long_client_identifiers_have_a_limit_of_their_own(w):
     publisher = login(n, "red", "x")
     retry(lambda: assert_equal(publisher.publish("long", "x", 1), QUOTA_EXCEEDED))
 
-    assert store_session(n, "red", new) == QUOTA_EXCEEDED
+    retry(lambda: assert_equal(attempt_session(n, "red", new), QUOTA_EXCEEDED))
     assert [store_session(n, "red", "short"), store_session(n, "blue", new)] == [0, 0]
-    login(n, "red", "x", new).disconnect()  # a clean session is not stored
 
     device = login(n, "red", "x", old, **PERSISTENT)
     assert device.message() == ("long", "x")
@@ -219,18 +237,20 @@ def test_stored_state_of_the_largest_tenant_stops_before_the_memory_ends(w):
     retry(lambda: assert_equal(store_session(n, "red", "new"), 0))
 
 
-@slow("fills the memory of a node")
+@slow("limits the address space, which a sanitizer does not allow")
 def test_queues_with_long_keys_stop_before_the_memory_ends(w):
-    """The storage engine keeps their keys in memory."""
-    n, = two_tenants(w, of_red="RejectWhenQueuesFull = true;")
+    """The storage engine keeps their keys in memory. All settings for memory are the defaults."""
+    n = w.node(data=True, config="tenants : { default : { RejectWhenQueuesFull = true; }; };\n")
+    n.wrapper = ["prlimit", "--data=%d" % (800 * MIB)]
+    n.start().wait_ready()
     for name in [("%d" % number).rjust(60000, "c") for number in range(10)] + ["short"]:
-        join(n, "red", name, "long" if name != "short" else "short").disconnect(wait=True)
+        c = connected(n, name, **PERSISTENT)
+        assert c.subscribe(("short" if name == "short" else "long", 1)) == [1]
+        c.disconnect(wait=True)
 
-    allow_further_memory(n, 600 * MIB)
-    publisher = login(n, "red", "x")
-    assert any(QUOTA_EXCEEDED in publish_all(publisher, "long", ["x"] * 20) for _ in range(500))
-    wait_alarm(n, "is near the end of its memory.*tenant red has most")
-    assert_stores(n, "red", "short")
+    publisher = connected(n)
+    assert publish_all(publisher, "long", ["x"] * 1000).count(QUOTA_EXCEEDED) > 900
+    assert publish_all(publisher, "short", BODIES) == [0] * len(BODIES)
 
 
 def assert_starts_again_when_full(w, add):

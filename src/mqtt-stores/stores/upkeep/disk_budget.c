@@ -105,6 +105,7 @@ static bool report_decode(struct str value, struct stores_disk_report *out)
 /* The smallest limits and the largest use of the live nodes. */
 struct tightest {
     uint64_t max, left, room, used;
+    uint64_t overdraft_left; /* as `left`, with the overdraft */
     unsigned node_count, exhausted_count;
     bool must_trim;
 };
@@ -113,6 +114,10 @@ static void tightest_add(struct tightest *t, const struct stores_disk_report *r)
 {
     t->max = r->max_bytes != 0 ? smaller(t->max, r->max_bytes) : t->max;
     t->left = smaller(t->left, budget_left(r));
+    if (r->max_bytes != 0) {
+        uint64_t max = usec_add(r->max_bytes, r->max_bytes / STORES_OVERDRAFT_DIVISOR);
+        t->overdraft_left = smaller(t->overdraft_left, bytes_left(max, r->used_bytes));
+    }
     t->room = r->is_exhausted ? t->room : smaller(t->room, r->room);
     t->used = r->used_bytes > t->used ? r->used_bytes : t->used;
     t->must_trim |= r->keeps_too_much;
@@ -136,7 +141,8 @@ static bool is_short_by_copies(struct stores *s, const struct tightest *t)
 static void limits_update(struct stores *s, const struct cluster_view *view)
 {
     const struct cluster_row *row;
-    struct tightest t = {.max = UINT64_MAX, .left = UINT64_MAX, .room = UINT64_MAX};
+    struct tightest t = {
+        .max = UINT64_MAX, .left = UINT64_MAX, .room = UINT64_MAX, .overdraft_left = UINT64_MAX};
     tightest_add(&t, &s->disk.own);
     for (size_t at = 0;
          view != NULL && (row = cluster_row_next(view, CLUSTER_SPACE_NODE, STR(ROW_KEY), &at));) {
@@ -153,6 +159,7 @@ static void limits_update(struct stores *s, const struct cluster_view *view)
     s->disk.is_at_reserve = t.room == 0;
     s->disk.must_trim = t.must_trim;
     s->disk_free = smaller(t.left, t.room);
+    s->overdraft_free = smaller(t.overdraft_left, t.room);
     s->disk_max = max != UINT64_MAX ? max : 0;
 }
 
