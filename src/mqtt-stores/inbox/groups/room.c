@@ -30,9 +30,24 @@ static bool has_tenant_share(const struct inbox_need *need)
     return need->flags & INBOX_FLAG_TENANT_SHARE;
 }
 
+static uint64_t tenant_bytes(const struct inbox_session *s, const struct inbox_need *need)
+{
+    return usec_max(need->tenant_bytes, s->tenant->footprint.disk_bytes);
+}
+
+/* A large tenant should leave the end of the budget to the others. But it can take that too: with connected
+ * clients, or with a burst into several ranges. So a small tenant has its part even beyond the budget. */
+static uint64_t overdraft_left(const struct inbox_session *s, const struct inbox_need *need)
+{
+    if (!(need->flags & INBOX_FLAG_MAY_OVERDRAW))
+        return 0;
+    return usec_until(tenant_bytes(s, need), need->disk_max / INBOX_SMALL_TENANT_DIVISOR);
+}
+
 /* The numbers in the command are some seconds old, but include the other ranges. Those of the machine
  * include a burst that has just begun. */
-static uint64_t node_budget_left(const struct inbox_machine *m, const struct inbox_need *need)
+static uint64_t node_budget_left(const struct inbox_machine *m, const struct inbox_session *s,
+                                 const struct inbox_need *need)
 {
     if (need->disk_max == 0)
         return UINT64_MAX;
@@ -42,19 +57,15 @@ static uint64_t node_budget_left(const struct inbox_machine *m, const struct inb
         used -= inbox_machine_kept_bytes(m);
     if (has_tenant_share(need))
         used += inbox_machine_key_bytes(m);
-    return usec_min(need->disk_free, usec_until(used, need->disk_max));
-}
-
-static uint64_t tenant_bytes(const struct inbox_session *s, const struct inbox_need *need)
-{
-    return usec_max(need->tenant_bytes, s->tenant->footprint.disk_bytes);
+    uint64_t left = usec_min(need->disk_free, usec_until(used, need->disk_max));
+    return usec_max(left, overdraft_left(s, need));
 }
 
 /* The limit of a tenant acts on its queues as a smaller budget. */
 static uint64_t budget_left(const struct inbox_machine *m, const struct inbox_session *s,
                             const struct inbox_need *need)
 {
-    uint64_t left = node_budget_left(m, need);
+    uint64_t left = node_budget_left(m, s, need);
     if (need->tenant_bytes_max == 0)
         return left;
     return usec_min(left, usec_until(tenant_bytes(s, need), need->tenant_bytes_max));
@@ -124,7 +135,7 @@ static bool is_within_share(const struct inbox_machine *m, const struct inbox_se
 
     /* The message counts fully here, or one large message would take the room of the smaller users. */
     return groups_bytes(s, need) / GROUPS_DISK_FACTOR + need->size <= left &&
-           tenant_bytes(s, need) / TENANT_DISK_FACTOR + need->size <= node_budget_left(m, need);
+           tenant_bytes(s, need) / TENANT_DISK_FACTOR + need->size <= node_budget_left(m, s, need);
 }
 
 bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
@@ -209,7 +220,8 @@ void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t siz
     inbox_put_ref(out, ref);
     inbox_put_u64(out, INBOX_TAG(room_query, flags),
                   (limits->is_rejecting ? INBOX_FLAG_REJECTING : 0u) |
-                      (limits->share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u));
+                      (limits->share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u) |
+                      (limits->share.may_overdraw ? INBOX_FLAG_MAY_OVERDRAW : 0u));
     inbox_put_u64(out, INBOX_TAG(room_query, count_max), limits->count_max);
     inbox_put_u64(out, INBOX_TAG(room_query, byte_max), limits->byte_max);
     inbox_put_u64(out, INBOX_TAG(room_query, size), size);
@@ -277,8 +289,9 @@ static enum inbox_fill session_fill_for(const struct inbox_machine *m,
 void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *reply)
 {
     const struct inbox_room_query f = inbox_room_query_of(fields);
+    uint64_t share_flags = f.flags & (INBOX_FLAG_TENANT_SHARE | INBOX_FLAG_MAY_OVERDRAW);
     const struct inbox_need need = {f.size,
-                                    INBOX_FLAG_KEPT_YIELD | (f.flags & INBOX_FLAG_TENANT_SHARE),
+                                    INBOX_FLAG_KEPT_YIELD | share_flags,
                                     f.disk_max,
                                     f.disk_free,
                                     f.tenant_bytes,

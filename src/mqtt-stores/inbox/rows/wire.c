@@ -200,6 +200,7 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                       (m->limits.ignores_kept ? INBOX_FLAG_KEPT_YIELD : 0u) |
                       (m->limits.takes_warnings ? INBOX_FLAG_TAKES_WARNINGS : 0u) |
                       (m->limits.share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u) |
+                      (m->limits.share.may_overdraw ? INBOX_FLAG_MAY_OVERDRAW : 0u) |
                       (m->is_unrepeatable ? INBOX_FLAG_UNREPEATABLE : 0u) |
                       (m->is_never_dropped ? INBOX_FLAG_NEVER_DROPPED : 0u) |
                       (m->has_copies ? INBOX_FLAG_COPIES : 0u) |

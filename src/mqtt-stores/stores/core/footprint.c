@@ -15,9 +15,8 @@
 
 /* A tenant that has all the memory of a node stops at five sixths of the room. */
 #define MEMORY_FACTOR 5u
-#define NAMES_DIVISOR 4u         /* of memory_max, for long client identifiers */
-#define SMALL_TENANT_DIVISOR 64u /* of the disk budget */
-#define ROUTE_BYTES 400u         /* of a subscription with a short filter */
+#define NAMES_DIVISOR 4u /* of memory_max, for long client identifiers */
+#define ROUTE_BYTES 400u /* of a subscription with a short filter */
 
 /* The margin for a burst and for a start. The storage engine alone can take 64 MiB at once. */
 #define MARGIN_DIVISOR 10u
@@ -139,26 +138,6 @@ bool stores_footprint_lacks_room_for_name(const struct stores_client *c, struct 
            name_bytes_max(c, tenant, tenant_memory_max) == 0;
 }
 
-/* A large tenant should leave the last 64th of the disk budget to the others. But each range knows the use
- * of the other ranges only from the last report, so a fast one takes that rest too. A small tenant then
- * gets a 64th beyond the budget, as long as the disk has room. */
-static void allow_overdraft(const struct stores *s, struct inbox_limits *limits)
-{
-    uint64_t small_bytes = limits->disk_max / SMALL_TENANT_DIVISOR;
-    if (likely(limits->disk_free >= small_bytes) || limits->share.disk_bytes >= small_bytes)
-        return;
-
-    uint64_t free_bytes = atomic_load_explicit(&s->overdraft_free, memory_order_relaxed);
-    uint64_t own_free = small_bytes - limits->share.disk_bytes;
-    if (usec_min(free_bytes, own_free) <= limits->disk_free)
-        return;
-
-    limits->disk_free = free_bytes;
-    limits->disk_max += limits->disk_max / STORES_OVERDRAFT_DIVISOR;
-    if (limits->share.disk_bytes_max == 0 || limits->share.disk_bytes_max > small_bytes)
-        limits->share.disk_bytes_max = small_bytes;
-}
-
 struct inbox_limits stores_footprint_limits(const struct stores_client *c, struct str tenant,
                                             const struct stores_queue_limits *of_tenant,
                                             size_t client_len_max)
@@ -181,7 +160,7 @@ struct inbox_limits stores_footprint_limits(const struct stores_client *c, struc
                                                .disk_bytes = f.disk_bytes,
                                                .group_bytes = f.group_bytes,
                                                .disk_bytes_max = of_tenant->stored_bytes_max};
-    allow_overdraft(s, &limits);
+    limits.share.may_overdraw = atomic_load_explicit(&s->may_overdraw, memory_order_relaxed);
 
     /* The range compares the limit too, as a burst exceeds it many times before the next census. */
     if (unlikely(client_len_max > INBOX_CHEAP_CLIENT_LEN_MAX))

@@ -28,9 +28,6 @@ struct stores_footprints {
     struct stores_footprint_table *announced;
 };
 
-/* Small tenants together may exceed the disk budget by this part of it. */
-#define STORES_OVERDRAFT_DIVISOR 4u
-
 uint64_t stores_footprint_id(struct str tenant);
 /* All zero if the table is NULL or lacks the id. */
 struct stores_footprint stores_footprint_find(const struct stores_footprint_table *t, uint64_t id);

@@ -80,7 +80,7 @@ struct stores {
     _Atomic uint64_t hlc; /* the last incarnation that any loop has used */
     /* The smallest disk budget of any node (0: none), and the smallest unused part of one. */
     _Atomic uint64_t disk_max, disk_free;
-    _Atomic uint64_t overdraft_free; /* as disk_free, for small tenants (footprint.c) */
+    atomic_bool may_overdraw; /* as in struct inbox_tenant_share */
     struct stores_disk_budget disk;
     struct stores_footprints footprints;
     struct stores_room room;

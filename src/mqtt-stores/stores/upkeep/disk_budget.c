@@ -24,6 +24,7 @@
 #include "stores/core/stores_priv.h"
 
 #define ROW_KEY "queues.disk" /* the value has the fields of stores_disk_report as varints */
+#define OVERDRAFT_DIVISOR 4u  /* of the budget, for all small tenants together */
 #define IDLE_USEC USEC_SEC
 #define BUSY_USEC (250 * USEC_MSEC) /* while the queues grow or shrink */
 #define NOTICEABLE_DIVISOR 32u      /* of the free part */
@@ -115,7 +116,7 @@ static void tightest_add(struct tightest *t, const struct stores_disk_report *r)
     t->max = r->max_bytes != 0 ? smaller(t->max, r->max_bytes) : t->max;
     t->left = smaller(t->left, budget_left(r));
     if (r->max_bytes != 0) {
-        uint64_t max = usec_add(r->max_bytes, r->max_bytes / STORES_OVERDRAFT_DIVISOR);
+        uint64_t max = usec_add(r->max_bytes, r->max_bytes / OVERDRAFT_DIVISOR);
         t->overdraft_left = smaller(t->overdraft_left, bytes_left(max, r->used_bytes));
     }
     t->room = r->is_exhausted ? t->room : smaller(t->room, r->room);
@@ -159,7 +160,7 @@ static void limits_update(struct stores *s, const struct cluster_view *view)
     s->disk.is_at_reserve = t.room == 0;
     s->disk.must_trim = t.must_trim;
     s->disk_free = smaller(t.left, t.room);
-    s->overdraft_free = smaller(t.overdraft_left, t.room);
+    s->may_overdraw = smaller(t.overdraft_left, t.room) > t.max / INBOX_SMALL_TENANT_DIVISOR;
     s->disk_max = max != UINT64_MAX ? max : 0;
 }
 
