@@ -284,10 +284,15 @@ def test_full_tenant_does_not_affect_others(w):
     s.acks = False
     s.connect(p=[(0x21, 1)])
     s.subscribe((t, 1))
-    end = time.monotonic() + DEADLINE
-    while is_admitted(n.small):
-        p.publish(t, os.urandom(80000), 1, wait=False)
-        assert time.monotonic() < end
+
+    def fill():
+        for _ in range(60):
+            p.publish(t, os.urandom(80000), 1, wait=False)
+
+    # A send of the slowed publisher can block until the subscriber has been disconnected, and the tenant has room again.
+    filler = threading.Thread(target=fill)
+    filler.start()
+    retry(lambda: assert_equal(is_admitted(n.small), False))
     assert is_admitted(n.port) and metric("mqtt_memory_refused_count_total") > 0
     other = connected_to(n.port, 5)
     other.subscribe((t, 1))
@@ -298,6 +303,8 @@ def test_full_tenant_does_not_affect_others(w):
         other.message()
         times.append(time.monotonic() - began)
     report_speed("a message of another tenant", statistics.median(times), 0.06)  # a publisher of the full tenant waits 100 ms after each message
+    s.disconnect()
+    filler.join()
 
 
 def test_reload_changes_global_limits(w):
