@@ -323,8 +323,7 @@ void broker_deliver_live(struct broker_loop *l, struct broker_tenant *tenant,
     struct broker_loop_link_send send = {.tenant = tenant, .msg = msg};
     uint64_t own = is_put_off && t->local_count > 0 ? (uint64_t)1 << l->index : 0;
     for (uint64_t loops = t->loops | own; loops; loops &= loops - 1)
-        if (broker_loop_link_put(l, (unsigned)__builtin_ctzll(loops), &send))
-            broker_count(l, tenant, METRIC_DROP_OVERFLOW, 1);
+        broker_loop_link_put(l, (unsigned)__builtin_ctzll(loops), &send);
     if (!is_put_off)
         broker_deliver_local(l, t, msg);
 }

@@ -120,18 +120,14 @@ static uint8_t *put_view(uint8_t *at, struct str s)
 
 /* Appends the message to the batch for loop `to`: a small one as a copy, a large one by
  * reference. */
-int broker_loop_link_put(struct broker_loop *l, unsigned to,
-                         const struct broker_loop_link_send *send)
+void broker_loop_link_put(struct broker_loop *l, unsigned to,
+                          const struct broker_loop_link_send *send)
 {
     const struct codec_msg *m = send->msg;
     _Atomic uint64_t *pending = &l->broker->loop[to].deliver.loop_link.pending_bytes[l->index];
     size_t n = views_len(m);
     bool is_by_ref = n > COPY_MAX;
     size_t len = (sizeof(struct record) + (is_by_ref ? 0 : n) + 7) & ~(size_t)7;
-    if (unlikely(atomic_load_explicit(pending, memory_order_relaxed) >
-                 BROKER_LOOP_LINK_BYTES_MAX) &&
-        !l->deliver.loop_link.is_unlimited)
-        return BROKER_LOOP_LINK_E_FULL;
     atomic_fetch_add_explicit(pending, len + (is_by_ref ? n : 0), memory_order_relaxed);
     struct broker_batch *b = batch_ensure(l, to);
     struct record *r = (struct record *)(void *)buf_reserve(&b->bytes, len);
@@ -146,14 +142,18 @@ int broker_loop_link_put(struct broker_loop *l, unsigned to,
         at = put_view(at, m->props);
         put_view(at, m->publisher);
     }
-    return 0;
+}
+
+static uint64_t pending_bytes_to(const struct broker_loop *l, unsigned to)
+{
+    return atomic_load_explicit(&l->broker->loop[to].deliver.loop_link.pending_bytes[l->index],
+                                memory_order_relaxed);
 }
 
 static bool has_pending_above(const struct broker_loop *l, size_t bytes)
 {
     for (unsigned i = 0; i < l->broker->loop_count; i++)
-        if (atomic_load_explicit(&l->broker->loop[i].deliver.loop_link.pending_bytes[l->index],
-                                 memory_order_relaxed) > bytes)
+        if (pending_bytes_to(l, i) > bytes)
             return true;
     return false;
 }
@@ -161,6 +161,11 @@ static bool has_pending_above(const struct broker_loop *l, size_t bytes)
 bool broker_loop_link_is_full(const struct broker_loop *l)
 {
     return has_pending_above(l, BROKER_LOOP_LINK_BYTES_MAX);
+}
+
+bool broker_loop_link_is_full_for(const struct broker_loop *l, unsigned to)
+{
+    return pending_bytes_to(l, to) > BROKER_LOOP_LINK_BYTES_MAX;
 }
 
 bool broker_loop_link_is_congested(const struct broker_loop *l)
@@ -172,6 +177,9 @@ bool broker_loop_link_is_congested(const struct broker_loop *l)
  * in messages of this size. */
 static size_t pending_bytes_max(const struct broker_conn *c, const struct codec_msg *m)
 {
+    if (!c)
+        return PENDING_BYTES_MAX;
+
     size_t n = session_settings_qos0_count_max(&c->settings->value) / INBOX_DIVISOR;
     n *= sizeof(struct record) + views_len(m);
     return n < PENDING_BYTES_MIN   ? PENDING_BYTES_MIN
@@ -179,16 +187,16 @@ static size_t pending_bytes_max(const struct broker_conn *c, const struct codec_
                                    : n;
 }
 
-bool broker_loop_link_is_behind(const struct broker_conn *c, unsigned to, const struct codec_msg *m)
+bool broker_loop_link_is_behind(const struct broker_loop *l, unsigned to,
+                                const struct broker_conn *c, const struct codec_msg *m)
 {
-    const struct broker_loop_link *link = &c->loop->broker->loop[to].deliver.loop_link;
-    uint64_t bytes =
-        atomic_load_explicit(&link->pending_bytes[c->loop->index], memory_order_relaxed);
+    const struct broker_loop_link *link = &l->broker->loop[to].deliver.loop_link;
+    uint64_t bytes = pending_bytes_to(l, to);
     if (likely(bytes <= PENDING_BYTES_MIN))
         return false;
 
     /* Each of these messages may have thousands of receivers there, and those of others wait behind. */
-    if (broker_loop_now(c->loop) < atomic_load_explicit(&link->busy_until, memory_order_relaxed))
+    if (broker_loop_now(l) < atomic_load_explicit(&link->busy_until, memory_order_relaxed))
         return true;
     return bytes > (m->qos > 0 ? pending_bytes_max(c, m) : QOS0_BYTES_MAX);
 }
@@ -200,8 +208,7 @@ bool broker_loop_link_is_busy(const struct broker_loop *l)
 
 bool broker_loop_link_has_own(const struct broker_loop *l)
 {
-    return atomic_load_explicit(&l->deliver.loop_link.pending_bytes[l->index],
-                                memory_order_relaxed) > 0;
+    return pending_bytes_to(l, l->index) > 0;
 }
 
 void broker_loop_link_flush(struct broker_loop *l)
@@ -211,9 +218,7 @@ void broker_loop_link_flush(struct broker_loop *l)
         if (!b)
             continue;
         if (net_mailbox_push(l->broker->loop[i].deliver.loop_link.mailbox, l->net, &b->item))
-            /* The batch stays open until the next turn. broker_loop_link_put refuses messages when
-             * it grows too long. */
-            continue;
+            continue; /* the batch stays open until the next turn */
         l->deliver.loop_link.open[i] = NULL;
     }
 }

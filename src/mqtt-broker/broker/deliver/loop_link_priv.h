@@ -9,15 +9,12 @@
 
 #include "broker/core/loop_priv.h"
 
-/* Bytes that may be on their way to one loop. Above this limit a message is refused. */
+/* Bytes that may be on their way to one loop. Above this limit, messages that have passed no gate are
+ * refused, and other nodes send theirs again. */
 #define BROKER_LOOP_LINK_BYTES_MAX ((size_t)8 << 20)
 
 void broker_loop_link_init(struct broker_loop *l, broker_loop_link_receive *receive);
 void broker_loop_link_deinit(struct broker_loop *l);
-
-enum broker_loop_link_outcome {
-    BROKER_LOOP_LINK_E_FULL = 1, /* Too many bytes are on their way: the message was not sent. */
-};
 
 /* A message for the live subscribers of its topic on loop `to` (conn_id 0), or for one session
  * there. from_conn_id is the publisher. qos and flags are those of the one session. */
@@ -31,24 +28,20 @@ struct broker_loop_link_send {
     uint8_t flags; /* enum broker_target_flag */
     bool is_retained;
 };
-must_use int broker_loop_link_put(struct broker_loop *l, unsigned to,
-                                  const struct broker_loop_link_send *send);
+void broker_loop_link_put(struct broker_loop *l, unsigned to,
+                          const struct broker_loop_link_send *send);
 
-/* While it is on, no message is refused: its sender counts it as delivered. */
-static inline void broker_loop_link_set_unlimited(struct broker_loop *l, bool is_on)
-{
-    l->deliver.loop_link.is_unlimited = is_on;
-}
-
-/* Tells whether too many bytes are on their way from l to any other loop. */
+/* Tells whether too many bytes are on their way from l to any loop, or to one. */
 bool broker_loop_link_is_full(const struct broker_loop *l);
+bool broker_loop_link_is_full_for(const struct broker_loop *l, unsigned to);
 
 /* Tells whether another loop is behind with the messages of l. Any thread. */
 bool broker_loop_link_is_congested(const struct broker_loop *l);
 
-/* Tells whether so much is on its way to loop `to` that c should send no more messages like m. */
-bool broker_loop_link_is_behind(const struct broker_conn *c, unsigned to,
-                                const struct codec_msg *m);
+/* Tells whether so much is on its way to loop `to` that the publisher should send no more messages like m.
+ * c: its connection, or NULL. */
+bool broker_loop_link_is_behind(const struct broker_loop *l, unsigned to,
+                                const struct broker_conn *c, const struct codec_msg *m);
 
 /* Tells whether l has sent itself messages for a later turn that are not delivered yet. */
 bool broker_loop_link_has_own(const struct broker_loop *l);

@@ -25,7 +25,6 @@ struct broker_loop_link {
     struct list arrived;             /* batches that are not completely delivered, in their order */
     struct net_timer timer;          /* continues them in the next turn */
     _Atomic usec_t busy_until;       /* its batches have lately taken several turns */
-    bool is_unlimited;
 };
 
 struct broker_deliver_conn {

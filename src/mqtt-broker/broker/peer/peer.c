@@ -120,7 +120,9 @@ static bool deliver_record(struct broker_loop *l, struct codec_cursor *c, bool i
         broker_deliver_live(l, s.tenant, &msg, is_put_off);
     else if (to == l->index && !is_put_off)
         broker_deliver_from_loop(l, &s);
-    else if (to >= l->broker->loop_count || broker_loop_link_put(l, to, &s))
+    else if (to < l->broker->loop_count)
+        broker_loop_link_put(l, to, &s);
+    else
         broker_count(l, s.tenant, METRIC_DROP_OVERFLOW, 1);
     return true;
 }
@@ -179,6 +181,17 @@ static bool deliver_records(struct broker_loop *l, struct codec_cursor *c, bool 
     return true;
 }
 
+static void drop_records(struct broker_loop *l, struct codec_cursor *c)
+{
+    struct broker_peer_record r;
+    struct codec_msg msg;
+    while (codec_cursor_left(c) > 0 && broker_peer_record_next(c, &r, &msg)) {
+        struct broker_tenant *tenant = broker_tenant_find(l->broker, r.tenant);
+        if (tenant)
+            broker_count(l, tenant, METRIC_DROP_OVERFLOW, 1);
+    }
+}
+
 /* Returns false if the request is no question about room. */
 static bool serve_question(struct broker_loop *l, struct cluster_request *rq, struct str payload)
 {
@@ -215,15 +228,16 @@ static void on_batch(void *arg, struct cluster_request *rq, const struct cluster
     /* Older versions send QoS 0 once, without a number. */
     struct broker_peer_header header;
     if (!rq && !header_parse(payload, &header)) {
-        (void)deliver_records(l, &c, &has_will);
+        if (broker_loop_link_is_full(l))
+            drop_records(l, &c);
+        else
+            (void)deliver_records(l, &c, &has_will);
         return;
     }
 
     enum verdict v =
         broker_loop_link_is_full(l) ? RETRY_LATER : batch_accept(l, &from->peer, payload);
-    broker_loop_link_set_unlimited(l, true);
     bool is_accepted = v == SKIP || (v == DELIVER && deliver_records(l, &c, &has_will));
-    broker_loop_link_set_unlimited(l, false);
 
     if (!rq)
         return;

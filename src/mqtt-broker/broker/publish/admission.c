@@ -424,10 +424,8 @@ static void loops_caught_up(struct broker_loop *l, void *arg)
     a->gate[BROKER_GATE_LINKS].is_blocked = false;
 }
 
-void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned to)
+static void charge_for_loop(const struct broker_publishing *p)
 {
-    if (!p->conn || likely(!broker_loop_link_is_behind(p->conn, to, p->msg)))
-        return;
     struct broker_admission *a = &p->loop->publish.admission;
     struct loop_ticket *t = mem_new(sizeof *t);
     t->tenant = p->tenant;
@@ -438,6 +436,21 @@ void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned t
     a->gate[BROKER_GATE_LINKS].is_blocked = true;
     if (is_first)
         broker_loop_link_await(p->loop, loops_caught_up, NULL);
+}
+
+bool broker_admission_send_to_loop(const struct broker_publishing *p, unsigned to,
+                                   const struct broker_loop_link_send *send)
+{
+    /* One picture fills the link. The gate stops its publisher, so the next message of another one
+     * need not be refused. */
+    bool has_passed_gate = p->conn || p->flows;
+    if (!has_passed_gate && broker_loop_link_is_full_for(p->loop, to))
+        return false;
+
+    broker_loop_link_put(p->loop, to, send);
+    if (has_passed_gate && unlikely(broker_loop_link_is_behind(p->loop, to, p->conn, p->msg)))
+        charge_for_loop(p);
+    return true;
 }
 
 static void node_ticket_end(struct broker_loop *l, struct broker_forward_waiter *waiter)

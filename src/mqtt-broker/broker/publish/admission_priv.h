@@ -57,9 +57,11 @@ void broker_admission_finish(struct broker_loop *l, struct broker_tenant *tenant
 void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t receiver_count);
 void broker_admission_end_broadcast(const struct broker_waiting *w);
 
-/* The message is on its way to another loop. It is charged only if that loop is behind. */
-void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned to);
-/* The same for a message to another node that no publish waits for. */
+/* Sends the message to another loop, and charges it if that loop is behind. False: the link is full, and
+ * no gate could stop this publisher. */
+must_use bool broker_admission_send_to_loop(const struct broker_publishing *p, unsigned to,
+                                            const struct broker_loop_link_send *send);
+/* A message that no publish waits for is on its way to another node. It is charged if that link is congested. */
 void broker_admission_sent_to_node(const struct broker_publishing *p, const struct dist_node *to);
 
 /* With a very long client identifier, a CONNECT or a filter of a stored session costs the stores as much as

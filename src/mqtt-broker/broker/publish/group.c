@@ -141,9 +141,7 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
     else if (to == p->loop->index)
         is_sent = broker_deliver_one(p->loop, &send);
     else {
-        is_sent = to < p->loop->broker->loop_count && !broker_loop_link_put(p->loop, to, &send);
-        if (is_sent)
-            broker_admission_sent_to_loop(p, to);
+        is_sent = to < p->loop->broker->loop_count && broker_admission_send_to_loop(p, to, &send);
         /* Without an acknowledgement the client sends the message again. */
         if (!is_sent && p->msg->qos > 0)
             p->result = BROKER_E_UNAVAILABLE;

@@ -424,14 +424,13 @@ static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
     while (loops) {
         unsigned to = (unsigned)__builtin_ctzll(loops);
         loops &= loops - 1;
-        if (broker_loop_link_put(p->loop, to, &send)) {
+        if (!broker_admission_send_to_loop(p, to, &send)) {
             broker_count(p->loop, p->tenant, METRIC_DROP_OVERFLOW, 1);
             if (must_arrive(p)) /* the client then sends the message again */
                 p->result = BROKER_E_UNAVAILABLE;
         } else {
             broker_publishing_note_sent(p);
         }
-        broker_admission_sent_to_loop(p, to);
         p->receiver_count++;
     }
 }

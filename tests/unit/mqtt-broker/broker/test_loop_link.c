@@ -55,9 +55,8 @@ START_TEST(publish_fails_while_the_other_loop_is_busy)
 }
 END_TEST
 
-/* A subscriber on the loop of the publisher gets the message (_i is 1), or nobody does. Only the
- * second case allows a refusal. */
-START_TEST(full_queue_refuses_no_delivered_message)
+/* The large messages of one publisher must not get the message of another client refused. */
+START_TEST(full_queue_takes_the_message_of_a_client)
 {
     static const char packet[] = "\x32\x07\0\1f\0\1\0x";
     unsigned pub, from_loop = fixture_stores->dist_loop; /* it needs no other loop to match */
@@ -67,20 +66,19 @@ START_TEST(full_queue_refuses_no_delivered_message)
     FIXTURE_UNTIL(stores_index_state_get(clients_conn[pub]->loop->stores) == STORES_INDEX_CURRENT);
     clients_subscribe(clients_new_on_loop(clients_conn[pub], false, 0), 'f', 1);
     FIXTURE_UNTIL(publish(from_loop, false, STR("")) == 0);
-    if (_i == 1)
-        clients_subscribe(clients_new_on_loop(clients_conn[pub], true, 0), 'f', 1);
-    FIXTURE_UNTIL(
-        broker_targets_match(&fixture_broker->loop[from_loop], clients_conn[pub]->tenant, STR("f"))
-            ->local_count == (size_t)_i);
     ck_assert_int_eq(fill_queue(from_loop), CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+
     const struct telemetry_metrics *m =
         broker_loop_metrics(&fixture_broker->loop[from_loop], clients_conn[pub]->tenant);
-    uint64_t dropped = m->sum[METRIC_DROP_OVERFLOW];
+    _Atomic uint64_t *pending =
+        &fixture_broker->loop[!from_loop].deliver.loop_link.pending_bytes[from_loop];
+    uint64_t dropped = m->sum[METRIC_DROP_OVERFLOW], pending_before = *pending;
     clients_send(pub, packet, sizeof packet - 1);
-    while (m->sum[METRIC_DROP_OVERFLOW] == dropped)
+    while (m->sum[METRIC_DROP_OVERFLOW] == dropped && *pending == pending_before)
         net_loop_turn(fixture_loop[from_loop], USEC_MSEC);
-    net_loop_turn(fixture_loop[from_loop], 0);
-    ck_assert(clients_is_connected(pub) == (_i == 0));
+
+    ck_assert_uint_eq(m->sum[METRIC_DROP_OVERFLOW], dropped);
+    ck_assert(clients_is_connected(pub));
 }
 END_TEST
 
@@ -91,7 +89,7 @@ Suite *suite_loop_link(void)
     tcase_add_checked_fixture(t, setup, clients_teardown);
     tcase_set_timeout(t, 60);
     tcase_add_test(t, publish_fails_while_the_other_loop_is_busy);
-    tcase_add_loop_test(t, full_queue_refuses_no_delivered_message, 0, 2);
+    tcase_add_test(t, full_queue_takes_the_message_of_a_client);
     suite_add_tcase(s, t);
     return s;
 }
