@@ -43,10 +43,15 @@ extern char **environ;
 
 /* Read by jemalloc.  Without a background thread, jemalloc returns memory only during other calls,
  * so an idle process would keep the memory of clients that have left.  Above oversize_threshold, it
- * would return a buffer at once, and each copy of a large message would pay for fresh pages. */
+ * would return a buffer at once, and each copy of a large message would pay for fresh pages.
+ *
+ * The output buffers of a broadcast are freed together and merge into one large extent.  By default,
+ * jemalloc would not split that for the small buffers of the next turn, and take fresh pages each time:
+ * 800 MB for 40 MB of buffers.  lg_extent_max_active_fit allows the split. */
 extern const char *malloc_conf;
 const char *malloc_conf =
-    "background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0,oversize_threshold:0";
+    "background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0,oversize_threshold:0,"
+    "lg_extent_max_active_fit:16";
 
 struct options {
     const char *file;
