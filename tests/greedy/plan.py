@@ -24,7 +24,7 @@ SIZES = {
     "group_length": (4, [1000]),
     "messages": (20, [1000, 60000]),
     "payload": (16, [100000, 500000, 8 * MIB]),
-    "properties": (0, [1000, 30000]),
+    "properties": (0, [500, 1000, 30000]),
     "property_length": (1, [65535]),
     "will_length": (8, [4096, 65535]),
     "requests": (10, [300, 10000]),

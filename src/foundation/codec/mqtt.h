@@ -303,6 +303,7 @@ struct codec_mqtt_delivery {
     bool is_dup, is_retain;
     bool is_topic_omitted;   /* the alias replaces the topic */
     bool is_payload_omitted; /* it counts for the length, but the caller appends it */
+    bool are_props_omitted;  /* the same for those of the message; only with is_payload_omitted */
     bool has_expiry;
     uint16_t packet_id;     /* if qos > 0 */
     uint16_t topic_alias;   /* 0: none */

@@ -333,7 +333,9 @@ int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer,
         return CODEC_MQTT_ENCODE_E_TOO_LARGE;
 
     struct str payload = d->is_payload_omitted ? str_view("", 0) : m->payload;
-    uint8_t *at = buf_reserve(b, HEAD_MAX + body_len - m->payload.n + payload.n);
+    struct str props = !is_v5 || d->are_props_omitted ? str_view("", 0) : m->props;
+    size_t omitted_len = m->payload.n - payload.n + (is_v5 ? m->props.n - props.n : 0);
+    uint8_t *at = buf_reserve(b, HEAD_MAX + body_len - omitted_len);
     *at++ = (uint8_t)(CODEC_MQTT_PUBLISH << 4 | (d->is_dup ? 8 : 0) | d->qos << 1 | d->is_retain);
     at = codec_mqtt_varint_put(at, (uint32_t)body_len);
     at = put_str(put_u16(at, (unsigned)topic.n), topic);
@@ -341,7 +343,7 @@ int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer,
         at = put_u16(at, d->packet_id);
     if (is_v5) {
         at = codec_mqtt_varint_put(at, (uint32_t)props_len);
-        at = put_str(delivery_props_put(at, d), m->props);
+        at = put_str(delivery_props_put(at, d), props);
     }
     at = put_str(at, payload);
     b->n = (size_t)(at - b->p);

@@ -70,11 +70,21 @@ struct codec_msg *codec_msg_keep(const struct codec_msg *m)
     return codec_msg_ref((struct codec_msg *)(uintptr_t)m);
 }
 
-struct blob *codec_msg_payload_blob(const struct codec_msg *m, struct blob_pool *pool)
+struct blob *codec_msg_part_blob(const struct codec_msg *m, struct str part, struct blob_pool *pool)
 {
     if (codec_msg_is_interned(m))
-        return blob_ref(blob_of(m->payload));
-    return blob_intern(pool, m->payload);
+        return blob_ref(blob_of(part));
+    return blob_intern(pool, part);
+}
+
+size_t codec_msg_blob_share(const struct codec_msg *m)
+{
+    size_t bytes = 0;
+    if (codec_msg_is_large_part(m->payload))
+        bytes += blob_share(blob_of(m->payload));
+    if (codec_msg_is_large_part(m->props))
+        bytes += blob_share(blob_of(m->props));
+    return bytes / atomic_load_explicit(&m->refs, memory_order_relaxed);
 }
 
 struct codec_msg *codec_msg_intern(const struct codec_msg *m, struct blob_pool *pool)
@@ -82,12 +92,18 @@ struct codec_msg *codec_msg_intern(const struct codec_msg *m, struct blob_pool *
     if (codec_msg_is_interned(m))
         return codec_msg_keep(m);
 
-    struct codec_msg without_payload = {0};
-    memcpy(&without_payload, m, offsetof(struct codec_msg, refs));
-    without_payload.payload.n = 0;
+    struct codec_msg small_parts = {0};
+    memcpy(&small_parts, m, offsetof(struct codec_msg, refs));
+    if (codec_msg_is_large_part(m->payload))
+        small_parts.payload.n = 0;
+    if (codec_msg_is_large_part(m->props))
+        small_parts.props.n = 0;
 
-    struct codec_msg *copy = codec_msg_dup(&without_payload);
-    copy->payload = blob_str(blob_intern(pool, m->payload));
+    struct codec_msg *copy = codec_msg_dup(&small_parts);
+    if (codec_msg_is_large_part(m->payload))
+        copy->payload = blob_str(blob_intern(pool, m->payload));
+    if (codec_msg_is_large_part(m->props))
+        copy->props = blob_str(blob_intern(pool, m->props));
     copy->has_blob = true;
     return copy;
 }
@@ -101,8 +117,10 @@ struct codec_msg *codec_msg_unref(struct codec_msg *m)
     if (before > 1)
         return NULL;
 
-    if (m->has_blob)
+    if (m->has_blob && codec_msg_is_large_part(m->payload))
         blob_unref(blob_of(m->payload));
+    if (m->has_blob && codec_msg_is_large_part(m->props))
+        blob_unref(blob_of(m->props));
     return mem_free(m);
 }
 

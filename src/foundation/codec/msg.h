@@ -4,7 +4,7 @@
  *   refs 0: borrowed; its strings belong to the caller and are valid until the turn ends.
  *   refs > 0: kept; one heap block with all data, shared by threads, with an atomic reference count.
  * codec_msg_keep returns a new reference for both kinds.  An interned message is a kept one whose
- * payload is a blob (base/blob.h). */
+ * payload and properties are blobs (base/blob.h), each if it is large. */
 #pragma once
 
 #include <stdatomic.h>
@@ -53,9 +53,26 @@ struct codec_msg *codec_msg_keep(const struct codec_msg *m) must_use;
  * payload: call it once before a delivery to many receivers. */
 struct codec_msg *codec_msg_intern(const struct codec_msg *m, struct blob_pool *pool) must_use;
 
+/* part: the payload or the properties. */
+static inline bool codec_msg_is_large_part(struct str part)
+{
+    return unlikely(part.n >= BLOB_BYTES_MIN);
+}
+
 static inline bool codec_msg_is_worth_interning(const struct codec_msg *m)
 {
-    return unlikely(m->payload.n >= BLOB_BYTES_MIN);
+    return codec_msg_is_large_part(m->payload) || codec_msg_is_large_part(m->props);
+}
+
+/* The bytes that are blobs when the message is interned. */
+static inline size_t codec_msg_blob_bytes(const struct codec_msg *m)
+{
+    size_t bytes = 0;
+    if (codec_msg_is_large_part(m->payload))
+        bytes += m->payload.n;
+    if (codec_msg_is_large_part(m->props))
+        bytes += m->props.n;
+    return bytes;
 }
 
 /* A borrowed copy of the struct is not interned, because it may have got another payload. */
@@ -64,8 +81,12 @@ static inline bool codec_msg_is_interned(const struct codec_msg *m)
     return m->has_blob && atomic_load_explicit(&m->refs, memory_order_relaxed) > 0;
 }
 
-/* Returns a new reference to the payload as a blob. */
-struct blob *codec_msg_payload_blob(const struct codec_msg *m, struct blob_pool *pool) must_use;
+/* Returns a new reference to a large part of m as a blob. */
+struct blob *codec_msg_part_blob(const struct codec_msg *m, struct str part,
+                                 struct blob_pool *pool) must_use;
+
+/* What the blobs of an interned message cost one of its references at this moment. */
+size_t codec_msg_blob_share(const struct codec_msg *m);
 
 static inline struct codec_msg *codec_msg_ref(struct codec_msg *m)
 {

@@ -67,17 +67,25 @@ usec_t net_loop_now(const struct net_loop *l);
  * on a lease, or grants one, uses this time.  The clock is read at most once for each input. */
 usec_t net_loop_input_now(struct net_loop *l);
 
-/* How long this turn has lasted, in steps of some milliseconds. */
+/* How long this turn has lasted, in steps of some milliseconds, plus the time that it expects to write. */
 usec_t net_loop_turn_usec(const struct net_loop *l);
+
+/* Copying a message of some kilobytes for thousands of streams is quick, but writing the copies at the
+ * end of the turn takes ten times as long.  Announce such bytes, so that the turn ends in time. */
+void net_loop_expect_output(struct net_loop *l, size_t bytes);
+
+/* For a smaller item, the work before the write takes about as long as the write. */
+#define NET_LOOP_SMALL_ITEM_BYTES 512u
 
 /* All connections of a loop wait while a turn lasts.  So work that input can make large stops after this
  * time, and continues in the next turn. */
 #define NET_LOOP_LONG_TURN_USEC (25 * USEC_MSEC)
 
-/* A stream has a million small items in a second, so the clock is read only before some of them. */
-static inline bool net_loop_is_clock_due(size_t item_count)
+/* A stream has a million small items in a second, so the clock is read only before some of them.
+ * The arguments describe the items so far. */
+static inline bool net_loop_is_clock_due(size_t item_count, size_t bytes)
 {
-    return item_count < 4 || item_count % 8 == 0;
+    return item_count < 4 || item_count % 8 == 0 || bytes > item_count * NET_LOOP_SMALL_ITEM_BYTES;
 }
 
 static inline bool net_loop_is_turn_long(const struct net_loop *l)

@@ -309,11 +309,11 @@ static inline uint16_t session_packet_id_of(uint64_t seq)
 }
 
 /* ---- queue.c */
-/* The bytes that a queued message is charged with. The pool has charged an interned payload. */
+/* The bytes that a queued message is charged with. The pool has charged its blobs. */
 static inline size_t session_charge_of(const struct codec_msg *msg)
 {
     if (codec_msg_is_interned(msg))
-        return codec_msg_cost(msg) - msg->payload.n;
+        return codec_msg_cost(msg) - codec_msg_blob_bytes(msg);
     return codec_msg_cost(msg);
 }
 

@@ -70,8 +70,7 @@ static size_t payload_share(const struct session_queue *q)
     for (uint32_t i = 0; i < q->count; i++) {
         const struct codec_msg *msg = q->ring[(q->head + i) & (q->cap - 1)].msg;
         if (codec_msg_is_interned(msg))
-            bytes += blob_share(blob_of(msg->payload)) /
-                     atomic_load_explicit(&msg->refs, memory_order_relaxed);
+            bytes += codec_msg_blob_share(msg);
     }
     return bytes;
 }

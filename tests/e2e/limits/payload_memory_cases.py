@@ -1,13 +1,16 @@
 """The memory of a node that sends the same large payloads to many clients.
 SPDX-License-Identifier: Apache-2.0"""
 import os
+import selectors
 import socket
 import ssl
 
 from api import READ, api_request, metrics_node
+from case_runner import slow
 from clients import client_on_socket, connected_to
 from deadlines import DEADLINE
-from mqtt import PUBLISH, SUBACK, SUBSCRIBE, text
+from fleets import FAST_CONNECTS
+from mqtt import PUBLISH, SUBACK, SUBSCRIBE, text, varint
 from names import topic, unique_id
 from nodes import rss
 from waiting import assert_equal, retry
@@ -111,3 +114,45 @@ def test_memory_max_has_a_default(w):
     status = api_request(n.api, "GET", "/status", READ)[1]
     memory_max = int(status.split('"memoryMaxBytes":')[1].split(",")[0])
     assert 0 < memory_max <= os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE") * 3 // 4
+
+
+def test_large_properties_exist_once_for_a_fleet(w):
+    """Copies for the devices that have not read yet would exceed memory_max. MQTT 3 gets only the payloads."""
+    n, metric, devices = node_with_fleet(w)
+    t, server = topic("properties"), connected_to(n.port, 5)
+    for c in devices:
+        c.subscribe((t, 1), p=[(0x0B, 7)])
+
+    sizes = [0, 10, 5000] * 10
+    properties = [[(0x26, ("part", os.urandom(30000).hex())), (0x26, ("size", str(size)))] for size in sizes]
+    for size, pairs in zip(sizes, properties):
+        assert server.publish(t, b"x" * size, 1, p=pairs) == 0
+
+    assert metric("mqtt_session_mem_gauge") < 5 << 20
+    for c in devices:
+        for size, pairs in zip(sizes, properties):
+            got = c.expect(PUBLISH)
+            assert got.payload == b"x" * size
+            assert [pair for pair in got.props if pair[0] == 0x26] == (pairs if c.version == 5 else [])
+
+
+@slow("sends 5 GB to 1,500 clients")
+def test_output_buffers_of_a_broadcast_are_reused(w):
+    """These payloads are too small to be shared. The allocator must not take fresh pages for the copies of each turn."""
+    n, _ = metrics_node(w, FAST_CONNECTS)
+    devices, server = [connected_to(n.port) for _ in range(1500)], connected_to(n.port)
+    readable = selectors.DefaultSelector()
+    for c in devices:
+        c.subscribe(("fleet", 0))
+        readable.register(c.s, selectors.EVENT_READ)
+
+    before, buffer, payload = rss(n, "VmHWM"), bytearray(1 << 20), b"x" * 3500
+    packet = bytes([PUBLISH << 4]) + varint(len(text("fleet") + payload)) + text("fleet") + payload
+    for _ in range(20):
+        server.raw(packet * 50)
+        left = len(packet) * 50 * len(devices)
+        while left > 0:
+            ready = readable.select(DEADLINE)
+            assert ready
+            left -= sum(key.fileobj.recv_into(buffer) for key, _ in ready)
+    assert rss(n, "VmHWM") - before < 200 << 20

@@ -23,6 +23,7 @@
 #include "net/loop/resolve_priv.h"
 
 #define READ_BUFFER_BYTES (128u << 10)
+#define WRITTEN_BYTES_PER_USEC 512u /* to sockets, with TLS */
 #define DISCARDED_BYTES_MAX (1u << 20)
 #define GRACE_RETRY_USEC (5 * USEC_MSEC)    /* delays only the release of unlinked memory */
 #define DATE_DIFF_USEC_MAX (10 * USEC_MSEC) /* the clocks are read one after the other */
@@ -548,6 +549,11 @@ usec_t net_loop_now(const struct net_loop *l)
 usec_t net_loop_turn_usec(const struct net_loop *l)
 {
     return net_clock_coarse() - l->turn_began_coarse;
+}
+
+void net_loop_expect_output(struct net_loop *l, size_t bytes)
+{
+    l->turn_began_coarse -= usec_min(bytes / WRITTEN_BYTES_PER_USEC, l->turn_began_coarse);
 }
 
 usec_t net_loop_input_now(struct net_loop *l)

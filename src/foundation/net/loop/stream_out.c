@@ -158,42 +158,57 @@ static void tap_output(const struct net_stream *s)
     if (!s->ops || !s->ops->on_output)
         return;
 
-    /* The owner expects each message in one piece. */
-    for (size_t i = rope_splice_after(rope, at); i < rope->count; i++) {
-        struct buf joined = {0};
-        buf_put(&joined, rope->buf.p + at, rope->splice[i].at - at);
-        buf_put_str(&joined, blob_str(rope->splice[i].blob));
-        s->ops->on_output(s->arg, joined.p, joined.n);
-        buf_deinit(&joined);
-        at = rope->splice[i].at;
+    size_t first = rope_splice_after(rope, at);
+    if (first == rope->count) {
+        if (at < rope->buf.n)
+            s->ops->on_output(s->arg, rope->buf.p + at, rope->buf.n - at);
+        return;
     }
 
-    if (at < rope->buf.n)
-        s->ops->on_output(s->arg, rope->buf.p + at, rope->buf.n - at);
+    /* The owner expects each message in one piece. */
+    struct buf joined = {0};
+    for (size_t i = first; i < rope->count; i++) {
+        buf_put(&joined, rope->buf.p + at, rope->splice[i].at - at);
+        buf_put_str(&joined, blob_str(rope->splice[i].blob));
+        at = rope->splice[i].at;
+    }
+    buf_put(&joined, rope->buf.p + at, rope->buf.n - at);
+    s->ops->on_output(s->arg, joined.p, joined.n);
+    buf_deinit(&joined);
 }
 
-/* Length of the message that begins at p, of n bytes. */
-static size_t message_len(const struct net_stream *s, const uint8_t *p, size_t n)
+/* Length of the message that begins at p.  n bytes follow there, and then a blob of blob_len bytes. */
+static size_t message_len(const struct net_stream *s, const uint8_t *p, size_t n, size_t blob_len)
 {
     size_t len = s->ops && s->ops->message_len ? s->ops->message_len(p, n) : 0;
-    return len > 0 && len < n ? len : n;
+    if (len == 0 || (len > n && blob_len == 0))
+        return n + blob_len;
+    return len;
 }
 
-/* Appends the messages between `at` and `end` of the output buffer to loop->frames.  The last one
- * continues in a blob of blob_len bytes. */
-static void ws_frame_messages(struct net_stream *s, size_t at, size_t end, size_t blob_len)
+/* Appends the bytes between `at` and `end` of the output buffer to loop->frames, with a header before each
+ * message.  A blob of blob_len bytes follows.  A message can go on behind a blob, so *left has the bytes
+ * that the present frame still lacks. */
+static void ws_frame_messages(struct net_stream *s, size_t at, size_t end, size_t blob_len,
+                              size_t *left)
 {
     struct buf *frames = &s->loop->frames;
     while (at < end) {
         uint8_t *p = s->out->rope.buf.p + at;
-        size_t n = message_len(s, p, end - at);
-        at += n;
+        if (*left == 0) {
+            *left = message_len(s, p, end - at, blob_len);
+            uint8_t *head = buf_reserve(frames, NET_WS_FRAME_HEAD_MAX);
+            frames->n += net_ws_frame_head(s->ws, *left, p, head);
+        }
 
-        size_t frame_len = at == end ? n + blob_len : n;
-        uint8_t *head = buf_reserve(frames, NET_WS_FRAME_HEAD_MAX);
-        frames->n += net_ws_frame_head(s->ws, frame_len, p, head);
+        size_t n = usec_min(*left, end - at);
         buf_put(frames, p, n);
+        at += n;
+        *left -= n;
     }
+
+    must(*left >= blob_len);
+    *left -= blob_len;
 }
 
 /* Puts each message that was appended since the last call into a WebSocket frame.  Frame headers
@@ -209,15 +224,16 @@ static void ws_frame_output(struct net_stream *s)
     if (unlikely(s->loop->is_tapped))
         tap_output(s);
 
+    size_t left = 0;
     frames->n = 0;
     for (size_t i = rope_splice_after(&b->rope, at); i < b->rope.count; i++) {
         struct rope_splice *splice = &b->rope.splice[i];
         must(s->is_accepted); /* a client would have to mask the blob */
-        ws_frame_messages(s, at, splice->at, blob_str(splice->blob).n);
+        ws_frame_messages(s, at, splice->at, blob_str(splice->blob).n, &left);
         at = splice->at;
         splice->at = b->framed + frames->n;
     }
-    ws_frame_messages(s, at, b->rope.buf.n, /*blob_len=*/0);
+    ws_frame_messages(s, at, b->rope.buf.n, /*blob_len=*/0, &left);
 
     if (b->framed == 0) {
         struct buf unframed = b->rope.buf;

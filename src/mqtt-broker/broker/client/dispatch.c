@@ -541,7 +541,7 @@ static size_t handle_packets(struct broker_conn *c, const uint8_t *p, size_t n, 
         }
         if (used == n || c->is_slowed)
             break;
-        if (unlikely(broker_input_is_slice_over(c, began, ++packet_count))) {
+        if (unlikely(broker_input_is_slice_over(c, began, ++packet_count, used))) {
             broker_input_yield(c);
             break;
         }

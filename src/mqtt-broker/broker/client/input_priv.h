@@ -17,11 +17,11 @@ bool broker_input_must_pause(struct broker_conn *c, usec_t began);
 /* Pauses the stream until a later turn, as the connection has used up its slice of this one. */
 void broker_input_yield(struct broker_conn *c);
 
-/* Tells whether the slice is over, after so many packets. */
+/* Tells whether the slice is over, after so many packets and bytes. */
 static inline bool broker_input_is_slice_over(const struct broker_conn *c, usec_t began,
-                                              size_t packet_count)
+                                              size_t packet_count, size_t bytes)
 {
-    return net_loop_is_clock_due(packet_count) && c->is_open &&
+    return net_loop_is_clock_due(packet_count, bytes) && c->is_open &&
            net_loop_turn_usec(c->loop->net) - began >= BROKER_INPUT_SLICE_USEC;
 }
 

@@ -208,6 +208,17 @@ static bool mark_delivered(struct broker_loop *l, struct broker_tenant *tenant,
     return is_seen;
 }
 
+static void expect_copies(struct broker_loop *l, const struct codec_msg *msg, size_t count)
+{
+    size_t bytes = msg->topic.n + msg->props.n + msg->payload.n;
+    if (likely(bytes <= NET_LOOP_SMALL_ITEM_BYTES))
+        return;
+
+    /* Blobs are written in slices over several turns. */
+    bytes -= codec_msg_blob_bytes(msg);
+    net_loop_expect_output(l->net, usec_until(NET_LOOP_SMALL_ITEM_BYTES, bytes) * count);
+}
+
 void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
                           const struct codec_msg *msg)
 {
@@ -256,6 +267,7 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
                 m, (enum telemetry_metric_id)(METRIC_EGRESS_QOS0 + (q < msg->qos ? q : msg->qos)),
                 len * count[q], count[q]);
     telemetry_metric_observe(m, METRIC_TFANOUT, len * t->local_count, t->local_count);
+    expect_copies(l, msg, t->local_count);
 
     if (interned != NULL)
         codec_msg_unref(interned);

@@ -382,7 +382,7 @@ void broker_recheck_note_stored(struct broker_conn *c, const struct stores_deliv
     c->deliver.reader->has_got_state[d->qos > 0] = true;
 
     /* Each device of a fleet would read its firmware a second time. */
-    if (codec_msg_is_worth_interning(msg))
+    if (codec_msg_is_large_part(msg->payload))
         is_in_doubt = false;
 
     uint64_t key = session_key_of(c, topic_hash, d);
