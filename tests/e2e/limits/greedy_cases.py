@@ -11,14 +11,14 @@ from case_runner import slow
 from clients import assert_delivered, connected_to, small_buffer_client
 from fleets import store_fleet
 from logs import log_of
-from mqtt import PUBACK, Client, text, varint
+from mqtt import PUBACK, SUBACK, Client, text, varint
 from names import topic
 from nodes import rss
 from waiting import CLUSTER_TIMEOUT, assert_equal, retry
 from websocket_client import WebSocket, masked, websocket_upgrade
 
 MIB = 1 << 20
-SUBSCRIPTION_IDENTIFIER, SESSION_EXPIRY = 0x0B, 0x11
+SUBSCRIPTION_IDENTIFIER, SESSION_EXPIRY, RECEIVE_MAXIMUM = 0x0B, 0x11, 0x21
 PING, CLOSE = 9, 8
 
 
@@ -134,6 +134,24 @@ def test_unread_answers_are_bounded_without_any_limit(w):
     top = api_get(n.api, "/top")
     assert top["largest"][0]["clientId"] == top["busiest"][0]["clientId"] == "pinger", top
     assert top["largest"][0]["memoryBytes"] > 16 * MIB and top["largestTenants"][0]["tenantId"] == "default", top
+
+
+def test_repeated_subscribe_keeps_no_old_replays(w):
+    """The client acknowledges nothing, so the second retained message waits after each SUBSCRIBE."""
+    n, _ = metrics_node(w, "")
+    server, c = connected_to(n.port), Client(n.port, 5)
+    for level in "ab":
+        server.publish("state/" + level, "on", 1, retain=True)
+    c.acks = False
+    c.connect(p=[(RECEIVE_MAXIMUM, 1)])
+
+    rest = b"\0" + text("state/#") + b"\1"
+    batch = b"".join(b"\x82" + varint(2 + len(rest)) + number.to_bytes(2, "big") + rest for number in range(1, 10001))
+    with growth_below(w, n, 20):
+        for _ in range(10):
+            c.raw(batch)
+            for _ in range(10000):
+                assert c.expect(SUBACK).codes == [1]
 
 
 def test_top_lists_few_clients_with_long_identifiers(w):

@@ -10,6 +10,10 @@
 /* With fewer filters, a query for all of them saves too little for its additional round trip. */
 #define COVERED_FILTERS_MIN 8
 
+/* A SUBSCRIBE can be answered faster than the store looks for its retained messages. So many of these
+ * queries hold up the next request, or they would pile up for a client that repeats it. */
+#define FIRST_PAGES_MAX 32u
+
 bool broker_subscribe_uses_gate(const struct broker_conn *c)
 {
     return c->is_open && session_is_persistent(c->session) && broker_admission_has_long_name(c);
@@ -17,7 +21,8 @@ bool broker_subscribe_uses_gate(const struct broker_conn *c)
 
 bool broker_subscribe_must_wait(struct broker_conn *c)
 {
-    if (c->client.unfinished_filter_bytes >= BROKER_SUBSCRIBE_WINDOW_BYTES)
+    if (c->client.unfinished_filter_bytes >= BROKER_SUBSCRIBE_WINDOW_BYTES ||
+        broker_retained_first_pages(c) >= FIRST_PAGES_MAX)
         return true;
     return broker_subscribe_uses_gate(c) && !broker_admission_ask_for_session(c, /*on_turn=*/NULL);
 }

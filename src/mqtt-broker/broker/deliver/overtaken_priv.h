@@ -14,6 +14,7 @@ struct broker_overtaken {
     uint32_t read_count;     /* pages that are being read */
     struct list unstarted;   /* the replays whose first page waits for those in progress */
     size_t first_page_bytes; /* of those in progress */
+    struct list waiting;     /* the replays that wait until the client has taken earlier pages */
     enum outcome first_page_outcome; /* a failure to read one; the waiting ones then fail too */
     bool is_starting;
     bool has_later_page; /* a page other than a first one is in progress */

@@ -8,7 +8,7 @@
  * repeated without the messages that were handled. A persistent session stores the position, and its
  * next connection continues there. If the node dies, that connection may repeat one page.
  *
- * 1. A replay either has a page in progress and holds its connection, or waits in `retained`.
+ * 1. A replay either has a page in progress and holds its connection, or is in the list `waiting`.
  * 2. Retained messages fill at most half of any limit of a queue. The rest is for live messages.
  * 3. A subscription gets no retained message after a newer live message of the same topic.
  * 4. Messages that were queued before the SUBSCRIBE do not replace a retained message, and those of
@@ -41,8 +41,7 @@
 
 /* The retained messages that one new subscription has still to get. */
 struct broker_retained {
-    struct broker_retained *next;
-    struct list link; /* in broker_overtaken.unstarted */
+    struct list link; /* in broker_overtaken.unstarted or .waiting */
     struct broker_conn *conn;
     struct str_owned filter;
     struct broker_retained_sub sub;
@@ -50,7 +49,8 @@ struct broker_retained {
     int64_t messages_left;
     bool is_complete; /* all messages are handled */
     bool is_stored;   /* the inbox has the position */
-    bool is_first; /* no page has ended yet; later packets of the client wait for the first one */
+    bool is_first;   /* no page has ended yet; later packets of the client wait for the first one */
+    bool is_waiting; /* for room, or for the page of another replay */
     bool is_cancelled; /* by UNSUBSCRIBE, or by another SUBSCRIBE with this filter */
     /* the QoS and the cost of the next message, as far as they are known */
     uint8_t next_qos;
@@ -99,6 +99,7 @@ static void overtaken_ref(struct broker_conn *c)
         c->deliver.overtaken = mem_new(sizeof *c->deliver.overtaken);
         net_timer_init(&c->deliver.overtaken->retry_timer, on_retry_timer, c);
         list_init(&c->deliver.overtaken->unstarted);
+        list_init(&c->deliver.overtaken->waiting);
         overtaken_restart(c);
     }
     c->deliver.overtaken->refs++;
@@ -153,14 +154,39 @@ static bool filter_eq(const void *item, const void *key)
     return str_eq(((const struct broker_retained *)item)->filter.view, *(const struct str *)key);
 }
 
+static void retained_forget_filter(struct broker_retained *r)
+{
+    if (!r->is_cancelled)
+        must(map_del(&r->conn->deliver.overtaken->by_filter, hash_str(r->filter.view, 0), r));
+    r->is_cancelled = true;
+}
+
+static void retained_free(struct broker_retained *r)
+{
+    retained_forget_filter(r);
+    if (r->is_waiting)
+        list_del(&r->link);
+    broker_retained_unwatch(r->conn);
+
+    str_free(&r->filter);
+    buf_deinit(&r->after);
+    buf_deinit(&r->page.after);
+    map_deinit(&r->page.topics);
+    mem_free(r);
+}
+
 void broker_retained_cancel(struct broker_conn *c, struct str filter)
 {
     struct map *m = c->deliver.overtaken ? &c->deliver.overtaken->by_filter : NULL;
     struct broker_retained *r = m ? map_find(m, hash_str(filter, 0), filter_eq, &filter) : NULL;
     if (!r)
         return;
-    r->is_cancelled = true;
-    must(map_del(m, hash_str(filter, 0), r));
+
+    /* A client that does not read may repeat its SUBSCRIBE millions of times. */
+    if (r->is_waiting)
+        retained_free(r);
+    else
+        retained_forget_filter(r);
 }
 
 static int64_t match_limit(const struct broker_conn *c)
@@ -187,22 +213,10 @@ static struct broker_retained *retained_new(struct broker_conn *c, struct str_ow
     return r;
 }
 
-static void retained_free(struct broker_retained *r)
-{
-    if (!r->is_cancelled)
-        broker_retained_cancel(r->conn, r->filter.view);
-    broker_retained_unwatch(r->conn);
-    str_free(&r->filter);
-    buf_deinit(&r->after);
-    buf_deinit(&r->page.after);
-    map_deinit(&r->page.topics);
-    mem_free(r);
-}
-
 static void retained_wait(struct broker_retained *r)
 {
-    r->next = r->conn->deliver.retained;
-    r->conn->deliver.retained = r;
+    r->is_waiting = true;
+    list_push_front(&r->conn->deliver.overtaken->waiting, &r->link);
 }
 
 /* The position in the inbox. broker_retained_resume reads it. */
@@ -634,16 +648,16 @@ void broker_retained_resume(struct broker_conn *c, const struct stores_attached 
 
 void broker_retained_continue(struct broker_conn *c)
 {
-    struct broker_retained *r;
-    while (unlikely((r = c->deliver.retained) != NULL) && r->is_cancelled) {
-        c->deliver.retained = r->next;
-        retained_free(r);
-    }
-    if (likely(!r) || !c->is_open || c->deliver.overtaken->has_later_page ||
-        net_timer_is_set(&c->deliver.overtaken->retry_timer) || !has_room_for_page(r))
+    struct broker_overtaken *o = c->deliver.overtaken;
+    if (likely(!o) || !c->is_open || o->has_later_page || net_timer_is_set(&o->retry_timer))
         return;
-    c->deliver.retained = r->next;
-    c->deliver.overtaken->has_later_page = true;
+    struct broker_retained *r = list_first(&o->waiting, struct broker_retained, link);
+    if (!r || !has_room_for_page(r))
+        return;
+
+    list_del(&r->link);
+    r->is_waiting = false;
+    o->has_later_page = true;
     if (r->is_complete) { /* only saving that has failed */
         broker_conn_packet_begin(c);
         save_position(r);
@@ -655,12 +669,13 @@ void broker_retained_continue(struct broker_conn *c)
 
 void broker_retained_drop(struct broker_conn *c)
 {
-    if (c->deliver.overtaken)
-        net_timer_del(c->loop->net, &c->deliver.overtaken->retry_timer);
-    overtaken_free_if_unused(c);
-    while (c->deliver.retained) {
-        struct broker_retained *r = c->deliver.retained;
-        c->deliver.retained = r->next;
+    struct broker_overtaken *o = c->deliver.overtaken;
+    if (!o)
+        return;
+
+    net_timer_del(c->loop->net, &o->retry_timer);
+    o->refs++;
+    list_pop_each (r, &o->waiting, struct broker_retained, link)
         retained_free(r);
-    }
+    broker_retained_unwatch(c);
 }

@@ -37,8 +37,6 @@ struct broker_deliver_conn {
     uint32_t retained_first_pages;      /* that are being read for the client */
     struct broker_inbox_reader *reader; /* NULL: it has no inbox */
     struct broker_member *members;      /* take the messages of its shared subscriptions */
-    struct broker_retained
-        *retained; /* replays that wait until the client has taken earlier pages */
     struct broker_overtaken *overtaken; /* while retained messages are read */
     struct broker_drops *drops;         /* NULL: none */
     struct list behind;  /* in the list of the loop while messages wait for the client */
