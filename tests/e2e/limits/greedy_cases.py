@@ -11,7 +11,7 @@ from case_runner import slow
 from clients import assert_delivered, connected_to, small_buffer_client
 from fleets import store_fleet
 from logs import log_of
-from mqtt import PUBACK, SUBACK, Client, text, varint
+from mqtt import PUBACK, Client, text, varint
 from names import topic
 from nodes import rss
 from waiting import CLUSTER_TIMEOUT, assert_equal, retry
@@ -137,21 +137,19 @@ def test_unread_answers_are_bounded_without_any_limit(w):
 
 
 def test_repeated_subscribe_keeps_no_old_replays(w):
-    """The client acknowledges nothing, so the second retained message waits after each SUBSCRIBE."""
+    """The client acknowledges nothing, so retained messages wait for each filter. It renews half of them at a time."""
     n, _ = metrics_node(w, "")
+    filters, prefix = overlapping_filters(100)
     server, c = connected_to(n.port), Client(n.port, 5)
     for level in "ab":
-        server.publish("state/" + level, "on", 1, retain=True)
+        server.publish(prefix + level, "on", 1, retain=True)
     c.acks = False
     c.connect(p=[(RECEIVE_MAXIMUM, 1)])
 
-    rest = b"\0" + text("state/#") + b"\1"
-    batch = b"".join(b"\x82" + varint(2 + len(rest)) + number.to_bytes(2, "big") + rest for number in range(1, 10001))
-    with growth_below(w, n, 20):
-        for _ in range(10):
-            c.raw(batch)
-            for _ in range(10000):
-                assert c.expect(SUBACK).codes == [1]
+    with growth_below(w, n, 15):
+        for _ in range(1500):
+            for half in filters[:50], filters[50:]:
+                assert c.subscribe(*[(f, 1) for f in half]) == [1] * 50
 
 
 def test_top_lists_few_clients_with_long_identifiers(w):

@@ -43,6 +43,10 @@ struct broker_client_loop {
     } put_off;
     struct list put_off_requests; /* these two: subscribe.c */
     struct net_timer request_timer;
+    struct broker_ended_subs { /* connections whose subscriptions are being removed */
+        struct list conns;
+        struct net_timer timer;
+    } ended_subs;
     uint64_t conn_id_last;
     uint64_t shared_last;                  /* number of the last shared subscription */
     struct map shared_subs;                /* by connection and text */

@@ -18,6 +18,7 @@
 #include "broker/admit/access_priv.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/admit/rights_priv.h"
+#include "broker/client/ended_subs_priv.h"
 #include "broker/client/queue_filter_priv.h"
 #include "broker/client/refusal_priv.h"
 #include "broker/client/sick_priv.h"
@@ -731,6 +732,7 @@ void broker_subscribe_init(struct broker_loop *l)
 {
     list_init(&l->client.put_off_requests);
     net_timer_init(&l->client.request_timer, on_request_timer, l);
+    broker_ended_subs_init(l);
 }
 
 void broker_subscribe_stop(struct broker_loop *l)
@@ -740,6 +742,7 @@ void broker_subscribe_stop(struct broker_loop *l)
         start_filters(s);
     }
     net_timer_del(l->net, &l->client.request_timer);
+    broker_ended_subs_stop(l);
 }
 
 static void unsubscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
@@ -777,11 +780,7 @@ void broker_subscribe_for_operator(struct broker_conn *c, const struct session_s
 
 void broker_subscribe_drop(struct broker_conn *c)
 {
-    for (struct broker_sub *s = c->client.subs, *next; s; s = next) {
-        next = s->next;
-        if (s->filter) /* else its JOIN is in progress and refers to it */
-            sub_remove(s);
-    }
+    broker_ended_subs_remove(c);
     while (c->client.shared)
         shared_remove(c, c->client.shared, NULL);
     broker_retained_drop(c);
