@@ -234,6 +234,12 @@ usec_t net_loop_turn_usec(const struct net_loop *l)
     return 0; /* work takes no virtual time */
 }
 
+void net_loop_expect_output(struct net_loop *l, size_t bytes)
+{
+    (void)l;
+    (void)bytes;
+}
+
 usec_t net_loop_input_now(struct net_loop *l)
 {
     return sim_clock_at(&l->clock, world_now(l->world));
