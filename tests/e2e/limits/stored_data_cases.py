@@ -108,14 +108,14 @@ def test_many_groups_stop_although_their_member_is_connected(w):
 
 
 def test_small_tenant_stores_although_another_has_exceeded_the_budget(w):
-    """A lower budget has the same effect as a burst into several ranges."""
+    """A lower budget has the same effect as a burst into several ranges, or as thousands of clients that do not read."""
     n, = two_tenants(w, 'queue_disk_max = "5M";\n')
     join(n, "red", "away", "away").disconnect(wait=True)
     join(n, "blue", "meter", "meter").disconnect(wait=True)
     fill(n, "red", ["away"] * 100)
-    n.edit('"5M"', '"4M"')
+    n.edit('"5M"', '"3M"')
     n.reload()
-    wait_alarm(n, r"queues use 1\d\d %")
+    wait_alarm(n, r"queues use 100 % .*\(3072 KiB\)")
     assert_stores(n, "blue", "meter")
 
 

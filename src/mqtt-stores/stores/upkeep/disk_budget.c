@@ -106,7 +106,6 @@ static bool report_decode(struct str value, struct stores_disk_report *out)
 /* The smallest limits and the largest use of the live nodes. */
 struct tightest {
     uint64_t max, left, room, used;
-    uint64_t overdraft_left; /* as `left`, with the overdraft */
     unsigned node_count, exhausted_count;
     bool must_trim;
 };
@@ -115,10 +114,6 @@ static void tightest_add(struct tightest *t, const struct stores_disk_report *r)
 {
     t->max = r->max_bytes != 0 ? smaller(t->max, r->max_bytes) : t->max;
     t->left = smaller(t->left, budget_left(r));
-    if (r->max_bytes != 0) {
-        uint64_t max = usec_add(r->max_bytes, r->max_bytes / OVERDRAFT_DIVISOR);
-        t->overdraft_left = smaller(t->overdraft_left, bytes_left(max, r->used_bytes));
-    }
     t->room = r->is_exhausted ? t->room : smaller(t->room, r->room);
     t->used = r->used_bytes > t->used ? r->used_bytes : t->used;
     t->must_trim |= r->keeps_too_much;
@@ -139,11 +134,26 @@ static bool is_short_by_copies(struct stores *s, const struct tightest *t)
     return now < s->disk.copies_until;
 }
 
+/* How far the large tenants are beyond the budget does not count: each connected client may pass it by a
+ * little, and a tenant can have thousands that do not read. */
+static bool may_overdraw(const struct stores *s, const struct tightest *t)
+{
+    const struct stores_footprint_table *tenants = s->footprints.table;
+    uint64_t small_max = t->max / INBOX_SMALL_TENANT_DIVISOR, small_sum = 0;
+    for (size_t i = 0; tenants != NULL && i < tenants->count; i++) {
+        uint64_t bytes = tenants->entry[i].value.disk_bytes;
+        if (bytes <= 2 * small_max) /* one that has used its overdraft still counts */
+            small_sum += bytes;
+    }
+
+    uint64_t excess = smaller(small_sum, bytes_left(t->used, t->max));
+    return t->room > small_max && excess + small_max < t->max / OVERDRAFT_DIVISOR;
+}
+
 static void limits_update(struct stores *s, const struct cluster_view *view)
 {
     const struct cluster_row *row;
-    struct tightest t = {
-        .max = UINT64_MAX, .left = UINT64_MAX, .room = UINT64_MAX, .overdraft_left = UINT64_MAX};
+    struct tightest t = {.max = UINT64_MAX, .left = UINT64_MAX, .room = UINT64_MAX};
     tightest_add(&t, &s->disk.own);
     for (size_t at = 0;
          view != NULL && (row = cluster_row_next(view, CLUSTER_SPACE_NODE, STR(ROW_KEY), &at));) {
@@ -160,7 +170,7 @@ static void limits_update(struct stores *s, const struct cluster_view *view)
     s->disk.is_at_reserve = t.room == 0;
     s->disk.must_trim = t.must_trim;
     s->disk_free = smaller(t.left, t.room);
-    s->may_overdraw = smaller(t.overdraft_left, t.room) > t.max / INBOX_SMALL_TENANT_DIVISOR;
+    s->may_overdraw = may_overdraw(s, &t);
     s->disk_max = max != UINT64_MAX ? max : 0;
 }
 
