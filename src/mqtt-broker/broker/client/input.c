@@ -19,7 +19,9 @@
 
 /* Deliveries stop far below. A program may send millions of messages before it reads the first PUBACK. */
 #define UNREAD_BYTES_MAX ((size_t)16 << 20)
-#define UNREAD_BYTES_MIN ((size_t)256 << 10) /* the same while memory is short */
+/* The same while memory is short, and while it is full. Deliveries shrink likewise. */
+#define UNREAD_BYTES_SHORT ((size_t)256 << 10)
+#define UNREAD_BYTES_MIN ((size_t)32 << 10)
 #define LARGE_PACKET_BYTES ((size_t)32 << 10)
 #define UNREAD_PAUSE_USEC (100 * USEC_MSEC)
 #define MEMORY_PAUSE_USEC (20 * USEC_MSEC)
@@ -87,8 +89,11 @@ bool broker_input_has_unread_answers(struct broker_conn *c)
 
     /* Large payloads are not in this buffer. */
     size_t bytes = usec_min(net_stream_out(c->stream)->n, net_stream_out_len(c->stream));
-    if (broker_limit_pressure_of(c) >= BROKER_PRESSURE_SHED)
+    enum broker_pressure pressure = broker_limit_pressure_of(c);
+    if (pressure == BROKER_PRESSURE_FULL)
         return bytes >= UNREAD_BYTES_MIN;
+    if (pressure == BROKER_PRESSURE_SHED)
+        return bytes >= UNREAD_BYTES_SHORT;
     return bytes >= c->listener->out_bytes_max + UNREAD_BYTES_MAX;
 }
 
