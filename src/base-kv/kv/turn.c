@@ -103,7 +103,8 @@ static void on_turn_end(void *arg)
     kv_log_flush(l); /* before the rest, so that the disk can work at the same time */
     flush_rows(l);
     kv_peer_flush(l);
-    kv_client_host_deliver(l->kv->clients, l->index);
+    if (!kv_client_host_deliver(l->kv->clients, l->index))
+        net_timer_set_by(l->net, &l->turn.timer, net_loop_now(l->net) + 1);
     for (struct list *x; (x = list_pop_front(&l->turn.closed));)
         kv_replica_end(container_of(x, struct kv_replica, life.link));
     /* If callbacks made new calls, this function runs again in the same turn. */

@@ -40,6 +40,10 @@ struct kv_client_loop { /* the clients of one loop */
     struct list open;         /* clients with batches to send at the end of the turn */
     struct list done_batches; /* answered; their callbacks have to run */
     struct list done_requests;
+    struct {
+        usec_t turn;  /* its net_loop_now */
+        usec_t until; /* a net_loop_turn_usec */
+    } answering;      /* the time that one turn has for done_requests */
     struct kv_client_counters count;
     struct { /* delay.c */
         usec_t round_trip, lag;

@@ -2,6 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "kv_client/client_priv.h"
 
+#define ANSWERING_USEC_MIN (10 * USEC_MSEC)
+
 struct kv_client_host *kv_client_host_new(const struct kv_client_host_conf *conf,
                                           const struct kv_client_loop_conf *loop,
                                           unsigned loop_count)
@@ -61,13 +63,32 @@ void kv_client_host_send(struct kv_client_host *h, unsigned loop)
         kv_client_flush(container_of(x, struct kv_client, open_link));
 }
 
-void kv_client_host_deliver(struct kv_client_host *h, unsigned loop)
+/* The callbacks of queries may be slow, and may ask again in the same turn: a thousand subscribers
+ * each read retained messages page by page. They get a little time even in a turn that is long already. */
+static bool deliver_requests(struct kv_client_loop *l)
+{
+    struct net_loop *net = l->conf.net;
+    if (l->answering.turn != net_loop_now(net)) {
+        l->answering.turn = net_loop_now(net);
+        l->answering.until =
+            usec_max(NET_LOOP_LONG_TURN_USEC, net_loop_turn_usec(net) + ANSWERING_USEC_MIN);
+    }
+
+    while (!list_empty(&l->done_requests)) {
+        if (net_loop_turn_usec(net) >= l->answering.until)
+            return false;
+        kv_client_request_deliver(
+            container_of(list_pop_front(&l->done_requests), struct kv_request, link));
+    }
+    return true;
+}
+
+bool kv_client_host_deliver(struct kv_client_host *h, unsigned loop)
 {
     struct kv_client_loop *l = &h->loop[loop];
     for (struct list *x; (x = list_pop_front(&l->done_batches));)
         kv_client_batch_deliver(container_of(x, struct kv_client_batch, sent.link));
-    for (struct list *x; (x = list_pop_front(&l->done_requests));)
-        kv_client_request_deliver(container_of(x, struct kv_request, link));
+    return list_empty(&l->done_requests) || deliver_requests(l);
 }
 
 bool kv_client_host_has_answers(const struct kv_client_host *h, unsigned loop)

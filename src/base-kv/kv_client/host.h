@@ -47,9 +47,10 @@ struct kv_client *kv_client_for_loop(struct kv_client *any, unsigned loop);
 unsigned kv_client_loop(const struct kv_client *c);
 void *kv_client_owner(const struct kv_client *c);
 
-/* At the end of a loop turn: sends the new calls, and runs the callbacks of answered calls. */
+/* At the end of a loop turn: sends the new calls, and runs the callbacks of answered calls.
+ * kv_client_host_deliver returns false if it has left some for the next turn, as this one is long. */
 void kv_client_host_send(struct kv_client_host *h, unsigned loop);
-void kv_client_host_deliver(struct kv_client_host *h, unsigned loop);
+bool kv_client_host_deliver(struct kv_client_host *h, unsigned loop);
 bool kv_client_host_has_answers(const struct kv_client_host *h, unsigned loop);
 
 /* From now on, new calls wait until kv_client_host_end_calls, which ends them. */
