@@ -9,6 +9,7 @@ import time
 from api import READ, api_get, api_request, metrics_node
 from case_runner import slow
 from clients import assert_delivered, connected_to, small_buffer_client
+from clusters import pause, wait_three_voters
 from fleets import store_fleet
 from logs import log_of
 from mqtt import PUBACK, Client, text, varint
@@ -122,6 +123,26 @@ def test_client_that_does_not_read_its_answers_gives_way(w):
     assert "tenant greedy" in what and "pinger" in what, what
     neighbour.nothing()
     assert_served(n.greedy)
+
+
+def test_pictures_on_their_way_to_other_nodes_count(w):
+    """The other nodes hang, as behind a narrow link, so no picture leaves the node of the cameras."""
+    nodes = w.cluster(3, prepare=lambda n: n.edit("listeners = ( ", 'memory_max = "32M";\nlisteners = ( '))
+    wait_three_voters(nodes)
+    viewer = connected_to(nodes[1].port)
+    viewer.subscribe(("pictures", 1))
+    cameras = [connected_to(nodes[0].port) for _ in range(40)]
+    assert_delivered(cameras[0], "pictures", viewer)
+
+    body = text("pictures") + b"\0\1" + os.urandom(4 * MIB)
+    picture = b"\x32" + varint(len(body)) + body
+    senders = [threading.Thread(target=pour, args=(camera.s, picture, 5)) for camera in cameras]
+    pause(nodes[1:])
+    with growth_below(w, nodes[0], 80):
+        for sender in senders:
+            sender.start()
+        for sender in senders:
+            sender.join()
 
 
 def test_unread_answers_are_bounded_without_any_limit(w):

@@ -289,6 +289,18 @@ void broker_limit_end_large_packet(struct broker_conn *c)
     atomic_fetch_sub_explicit(&c->tenant->large_packet_count, 1, memory_order_relaxed);
 }
 
+void broker_limit_keep_large_packet(struct broker_tenant *t, size_t len)
+{
+    budget_force_charge(&t->memory, len);
+    atomic_fetch_add_explicit(&t->large_packet_count, 1, memory_order_relaxed);
+}
+
+void broker_limit_release_large_packet(struct broker_tenant *t, size_t len)
+{
+    budget_return(&t->memory, len);
+    atomic_fetch_sub_explicit(&t->large_packet_count, 1, memory_order_relaxed);
+}
+
 /* The bytes to read between two charges of a rate. 1 charges after every packet. */
 static size_t chunk_size_of(const struct broker_inbound_max *max)
 {

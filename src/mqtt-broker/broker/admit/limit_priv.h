@@ -57,6 +57,9 @@ bool broker_limit_may_keep(const struct broker_conn *c, uint64_t bytes);
 must_use bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len);
 /* Does nothing if no such packet has begun. */
 void broker_limit_end_large_packet(struct broker_conn *c);
+/* A copy of a packet stays in memory after it was read. Further large packets wait for it likewise. */
+void broker_limit_keep_large_packet(struct broker_tenant *t, size_t len);
+void broker_limit_release_large_packet(struct broker_tenant *t, size_t len);
 
 /* The number of bytes of c after which broker_limit_charge_read must be called before reading
  * on. */

@@ -4,9 +4,13 @@
  * behind it. The receivers are matched again afterwards. A node that has no parcel by then gets the
  * whole message in the usual way.
  *
+ * No gate holds such a message, so it counts as a large packet of its tenant until it has ended. Otherwise
+ * a thousand cameras on a slow link would each have their picture in memory.
+ *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/ahead_priv.h"
 
+#include "broker/admit/limit_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
@@ -21,6 +25,7 @@ struct broker_ahead {
     struct broker_waiting *waiting;
     broker_room_answered *answered;
     struct cluster_parcel *parcel;
+    size_t charged_bytes;
 };
 
 static void places_collect(const struct broker_publishing *p, struct stores_places *places)
@@ -74,6 +79,8 @@ bool broker_ahead_start(struct broker_publishing *p, broker_room_answered *answe
     struct broker_ahead *a = w->ahead = mem_new(sizeof *a);
     a->waiting = w;
     a->answered = answered;
+    a->charged_bytes = w->msg->payload.n;
+    broker_limit_keep_large_packet(w->tenant, a->charged_bytes);
     a->parcel = stores_places_send(&places, w->msg->payload, on_arrived, a);
     return true;
 }
@@ -86,7 +93,10 @@ bool broker_ahead_is_full(const struct broker_conn *c)
 
 void broker_ahead_free(struct broker_ahead *a)
 {
-    if (a)
-        cluster_parcel_free(a->parcel);
+    if (!a)
+        return;
+
+    broker_limit_release_large_packet(a->waiting->tenant, a->charged_bytes);
+    cluster_parcel_free(a->parcel);
     mem_free(a);
 }
