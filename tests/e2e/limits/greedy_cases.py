@@ -1,5 +1,6 @@
 """One client or stranger that takes as much memory or time as it can. tests/greedy searches for further ones.
 SPDX-License-Identifier: Apache-2.0"""
+import collections
 import contextlib
 import os
 import socket
@@ -8,7 +9,7 @@ import time
 
 from api import READ, api_get, api_request, metrics_node
 from case_runner import slow
-from clients import assert_delivered, connected_to, small_buffer_client
+from clients import PERSISTENT, assert_delivered, connected_to, small_buffer_client
 from clusters import pause, wait_three_voters
 from fleets import store_fleet
 from logs import log_of
@@ -385,6 +386,28 @@ def test_wills_for_a_fleet_wait_at_the_gate(w):
         for _ in range(40):
             watcher.message(CLUSTER_TIMEOUT)
         assert_served(n.port)
+
+
+def test_will_and_qos_2_reach_thousands_of_groups_once(w):
+    """The groups with QoS 0 have no queue. A message for two groups comes before, and must not be overtaken."""
+    n, _ = metrics_node(w, "")
+    worker, counts = connected_to(n.port, 5), {0: 20, 1: 4000}
+    for qos, count in counts.items():
+        filters = ["$share/g%d-%d/%s" % (qos, number, "many" if number else "#") for number in range(count)]
+        assert worker.subscribe(*[(f, qos) for f in filters]) == [qos] * count
+
+    will, count = "w" * 8000, sum(counts.values())
+    device = connected_to(n.port, 5, cid="device", will=("many", will, 1), **PERSISTENT)
+    with growth_below(w, n, 120):
+        device.publish("few", "first", 2, pid=1, wait=False)
+        device.publish("many", "second", 2, pid=2, wait=False)
+        received = [worker.message()[1] for _ in range(2 + count)]
+        device.drop()
+        received += [worker.message()[1] for _ in range(count)]
+
+    assert_equal(collections.Counter(received), {"first": 2, "second": count, will: count})
+    assert received[0] == "first"
+    worker.nothing()
 
 
 def test_wills_that_have_waited_arrive_once(w):

@@ -13,6 +13,9 @@
  * One copy of a message may come before the cluster has switched to queues, and one afterwards. So the
  * queue is assigned like a member to exchanges that are repeated or come just after the switch.
  *
+ * Each assignment rewrites the row of the exchange. So an exchange for many groups is not assigned: it goes
+ * into their queues, which recognise a repetition, or to a member that follows from its number.
+ *
  *   choose --member not connected--> choose;   choose --found--> assign --in order--> send
  * send --clean session of the member has ended--> choose
  *
@@ -35,6 +38,7 @@
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
+#include "broker/report/loss_priv.h"
 #include "broker/route/lookup_priv.h"
 #include "codec/cursor.h"
 #include "stores/contents.h"
@@ -42,6 +46,7 @@
 /* Members asked whether they are connected. After that, the next one gets the message in any
  * case. */
 #define ASKED_MAX 32
+#define ASSIGNED_GROUPS_MAX 8u
 #define QUEUE_AS_MEMBER "Q" /* shorter than the stored form of any member */
 
 /* A message for one shared subscription that needs more than this turn. It is one delivery. */
@@ -50,6 +55,7 @@ struct shared_delivery {
     struct broker_waiting *waiting;
     struct broker_lookup *lookup; /* NULL: the index of this node matched it */
     uint64_t group_id;
+    bool is_for_all_groups;    /* it is not assigned, and waits only for earlier exchanges */
     uint64_t asked[ASKED_MAX]; /* members asked so far; the last one is the current one */
     uint32_t asked_count;
     /* exchanges: the proposed and then the assigned member; the ended member it is taken from */
@@ -58,14 +64,13 @@ struct shared_delivery {
     enum outcome outcome;
 };
 
-static struct shared_delivery *shared_delivery_new(struct broker_publishing *p,
-                                                   const struct broker_target_group *g)
+static struct shared_delivery *shared_delivery_new(struct broker_publishing *p, uint64_t group_id)
 {
     struct shared_delivery *delivery = mem_new(sizeof(*delivery));
     list_init(&delivery->link);
     delivery->waiting = broker_publishing_wait(p);
     delivery->lookup = p->lookup ? broker_lookup_ref(p->lookup) : NULL;
-    delivery->group_id = g->id;
+    delivery->group_id = group_id;
     return delivery;
 }
 
@@ -118,6 +123,19 @@ static bool needs_online_check(const struct shared_delivery *delivery,
     return delivery->asked_count < ASKED_MAX &&
            broker_share_needs_online_check(delivery->waiting->loop, g->group, r) &&
            !broker_share_was_asked(&asked, r);
+}
+
+size_t broker_publishing_admit_groups(struct broker_publishing *p, const struct broker_targets *t)
+{
+    size_t max = (size_t)p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
+    if (likely(t->group_count <= max))
+        return t->group_count;
+    broker_publishing_throttle(p, EVENT_GROUP_FANOUT_THROTTLED);
+    for (size_t i = max; i < t->group_count; i++)
+        broker_loss_record_over_fan_out(
+            p->loop, p->tenant,
+            broker_share_queue(net_loop_arena(p->loop->net), &t->group[i], p->msg));
+    return max;
 }
 
 /* ---- sending to the chosen member ----------------------------------------------------------- */
@@ -271,16 +289,38 @@ static void exchange_choose(struct shared_delivery *delivery);
 /* Sends the message under another identity than ordinary subscribers see. A session with an
  * ordinary and a shared subscription then gets both copies, and recognises each of them if it is
  * repeated. */
-static void exchange_deliver(const struct shared_delivery *delivery, struct broker_publishing *p,
+static void exchange_deliver(struct broker_publishing *p, uint64_t group_id,
                              const struct dist_receiver *r)
 {
+    const struct codec_msg *msg = p->msg;
     struct codec_msg copy;
-    memcpy(&copy, delivery->waiting->msg, sizeof copy);
+    memcpy(&copy, msg, sizeof copy);
     atomic_init(&copy.refs, 0);
-    copy.incarnation = hash_u64(copy.incarnation ^ delivery->group_id) | 1;
+    copy.incarnation = hash_u64(copy.incarnation ^ group_id) | 1;
     p->msg = &copy;
     send_to_member(p, r);
-    p->msg = delivery->waiting->msg;
+    p->msg = msg;
+}
+
+static void exchange_deliver_to_all(struct broker_publishing *p, const struct broker_targets *t)
+{
+    struct arena *a = net_loop_arena(p->loop->net);
+    size_t count = broker_publishing_admit_groups(p, t), queue_count = 0;
+    struct stores_receiver *queues = arena_alloc(a, count * sizeof *queues);
+    for (size_t i = 0; i < count; i++) {
+        const struct broker_target_group *g = &t->group[i];
+        if (broker_share_has_queue(p->loop, g, p->msg)) {
+            queues[queue_count++] = broker_share_queue(a, g, p->msg);
+            continue;
+        }
+
+        const struct dist_receiver *r = broker_share_pick_for_exchange(g, p->msg);
+        if (r)
+            exchange_deliver(p, g->id, r);
+    }
+
+    p->receiver_count += queue_count;
+    broker_publishing_insert(p, queues, queue_count);
 }
 
 static void queue_insert_done(void *arg, const struct stores_inserted *answer)
@@ -305,13 +345,16 @@ static bool exchange_try_deliver(struct shared_delivery *delivery)
 {
     struct broker_publishing p = publishing_of(delivery);
     const struct dist_receiver *r = member_find(group_of(delivery), &delivery->member);
-    if (delivery->outcome == OUTCOME_OK && str_eq(buf_str(&delivery->member), STR(QUEUE_AS_MEMBER)))
+    if (delivery->outcome == OUTCOME_OK && delivery->is_for_all_groups)
+        exchange_deliver_to_all(&p, broker_publishing_targets(&p));
+    else if (delivery->outcome == OUTCOME_OK &&
+             str_eq(buf_str(&delivery->member), STR(QUEUE_AS_MEMBER)))
         store_in_queue(&p, group_of(delivery));
     else if (delivery->outcome == OUTCOME_OK && delivery->member.n && !r &&
              !(r = member_rebuild(p.loop, &delivery->member)))
         return false;
     if (delivery->outcome == OUTCOME_OK && r)
-        exchange_deliver(delivery, &p, r);
+        exchange_deliver(&p, delivery->group_id, r);
     shared_delivery_end(
         delivery, delivery->outcome == OUTCOME_OK ? p.result : broker_result_of(delivery->outcome));
     return true;
@@ -419,11 +462,32 @@ static void exchange_choose(struct shared_delivery *delivery)
 
 static void exchange_begin(struct broker_publishing *p, const struct broker_target_group *g)
 {
-    struct shared_delivery *delivery = shared_delivery_new(p, g);
+    struct shared_delivery *delivery = shared_delivery_new(p, g->id);
     p->receiver_count++;
     if (p->conn)
         list_push_back(&broker_order_queues_ensure(p->conn)->assigning, &delivery->link);
     exchange_choose(delivery);
+}
+
+bool broker_publishing_send_to_many_groups(struct broker_publishing *p,
+                                           const struct broker_targets *t)
+{
+    if (!p->msg->exchange || t->group_count <= ASSIGNED_GROUPS_MAX ||
+        !stores_can(p->loop->stores, FORMAT_CAN_GROUP_QUEUES))
+        return false;
+
+    struct list *earlier = p->conn ? &broker_order_queues_ensure(p->conn)->assigning : NULL;
+    if (!earlier || list_empty(earlier)) {
+        exchange_deliver_to_all(p, t);
+        return true;
+    }
+
+    struct shared_delivery *delivery = shared_delivery_new(p, /*group_id=*/0);
+    delivery->is_for_all_groups = delivery->is_assigned = true;
+    delivery->outcome = OUTCOME_OK;
+    list_push_back(earlier, &delivery->link);
+    p->receiver_count++;
+    return true;
 }
 
 bool broker_publishing_is_for_queue(const struct broker_publishing *p,
@@ -453,7 +517,7 @@ const struct dist_receiver *broker_publishing_send_to_group(struct broker_publis
     if (!r)
         return NULL;
     if (broker_share_needs_online_check(p->loop, g->group, r))
-        offer(shared_delivery_new(p, g), p, r);
+        offer(shared_delivery_new(p, g->id), p, r);
     else if (r->kind == DIST_KIND_INBOX && p->msg->qos < 2)
         return r;
     else

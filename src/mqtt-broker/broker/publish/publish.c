@@ -364,20 +364,6 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
     return false;
 }
 
-/* Returns the number of shared subscriptions that get the message within MaxGroupFanout. */
-static size_t admit_groups(struct broker_publishing *p, const struct broker_targets *t)
-{
-    size_t max = (size_t)p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
-    if (likely(t->group_count <= max))
-        return t->group_count;
-    broker_publishing_throttle(p, EVENT_GROUP_FANOUT_THROTTLED);
-    for (size_t i = max; i < t->group_count; i++)
-        broker_loss_record_over_fan_out(
-            p->loop, p->tenant,
-            broker_share_queue(net_loop_arena(p->loop->net), &t->group[i], p->msg));
-    return max;
-}
-
 /* Stores the message for persistent sessions with one insert, and for shared subscriptions with
  * another. */
 static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_targets *t)
@@ -389,7 +375,10 @@ static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_
     p->audience = t->audience;
     for (size_t i = 0; i < t->inbox_count; i++)
         in[count++] = t->inbox[i];
-    for (size_t i = 0, group_count = admit_groups(p, t); i < group_count; i++) {
+
+    bool has_served_groups = t->group_count == 0 || broker_publishing_send_to_many_groups(p, t);
+    size_t group_count = has_served_groups ? 0 : broker_publishing_admit_groups(p, t);
+    for (size_t i = 0; i < group_count; i++) {
         if (broker_publishing_is_for_queue(p, &t->group[i])) {
             queues = queues ? queues : arena_alloc(a, t->group_count * sizeof(*queues));
             queues[queue_count++] = broker_share_queue(a, &t->group[i], p->msg);

@@ -183,6 +183,12 @@ void broker_publishing_inserted(struct broker_waiting *w, const struct stores_in
 bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
                                     const struct broker_loop_link_send *send);
 
+/* Returns the number of shared subscriptions that get the message within MaxGroupFanout (group.c). */
+size_t broker_publishing_admit_groups(struct broker_publishing *p, const struct broker_targets *t);
+/* Sends a will or an exchange of QoS 2 to all its shared subscriptions, if these are many (group.c).
+ * Returns false if the caller has to serve each of them. */
+bool broker_publishing_send_to_many_groups(struct broker_publishing *p,
+                                           const struct broker_targets *t);
 /* Tells whether the message goes straight into the queue of a shared subscription (group.c). */
 bool broker_publishing_is_for_queue(const struct broker_publishing *p,
                                     const struct broker_target_group *g);

@@ -105,18 +105,18 @@ static void note_missed(struct broker_loop *l, const struct dist_group *g)
             broker_forward_note_missed(l, r->node, BROKER_MISSED_BY_ACKNOWLEDGING);
 }
 
-/* The member with the highest hash for this publisher wins, so that other publishers keep theirs
- * when a member leaves. */
-static const struct dist_receiver *pick_ordered(const struct dist_group *g, struct str publisher)
+/* The member with the highest hash for this key wins, so that other keys keep theirs when a member
+ * leaves. */
+static const struct dist_receiver *pick_by_key(const struct dist_group *g, uint64_t key)
 {
-    uint64_t publisher_hash = hash_str(publisher, 0), best_score = 0;
+    uint64_t best_score = 0;
     const struct dist_receiver *best = NULL;
     struct dist_member_cursor members = dist_group_members(g);
     for (const struct dist_receiver *r; (r = dist_member_next(&members)) != NULL;) {
         if (!dist_receiver_is_live(r))
             continue;
-        uint64_t score = hash_u64(
-            publisher_hash ^ hash_bytes(r->client, r->client_len, r->node ? r->node->epoch : 0));
+        uint64_t score =
+            hash_u64(key ^ hash_bytes(r->client, r->client_len, r->node ? r->node->epoch : 0));
         if (!best || score > best_score) {
             best = r;
             best_score = score;
@@ -185,7 +185,7 @@ static const struct dist_receiver *pick_living(struct broker_loop *l,
                                                const struct broker_asked_members *asked)
 {
     if (g->group->share == DIST_SHARE_ORDERED)
-        return pick_ordered(g->group, msg->publisher);
+        return pick_by_key(g->group, hash_str(msg->publisher, 0));
     return pick_round_robin(l, next_turn(l, g), asked);
 }
 
@@ -205,4 +205,12 @@ const struct dist_receiver *broker_share_pick(struct broker_loop *l,
     }
     note_missed(l, g->group);
     return NULL;
+}
+
+const struct dist_receiver *broker_share_pick_for_exchange(const struct broker_target_group *g,
+                                                           const struct codec_msg *msg)
+{
+    bool is_ordered = g->group->share == DIST_SHARE_ORDERED;
+    return pick_by_key(g->group,
+                       hash_str(msg->publisher, is_ordered ? 0 : msg->incarnation ^ msg->exchange));
 }

@@ -35,6 +35,9 @@ const struct dist_receiver *broker_share_pick(struct broker_loop *l,
                                               const struct broker_target_group *g,
                                               const struct codec_msg *msg,
                                               const struct broker_asked_members *asked);
+/* The same, but a repetition of this will or exchange gets the same member while the members stay. */
+const struct dist_receiver *broker_share_pick_for_exchange(const struct broker_target_group *g,
+                                                           const struct codec_msg *msg);
 
 /* Tells whether to offer the message to this persistent member only if it is connected. In a
  * cluster only its inbox knows that, and another member might take the message. */
