@@ -161,12 +161,36 @@ static bool id_prefix_set(const struct reader *r, const char *name, struct str v
     return true;
 }
 
-static bool line_read(struct reader *r, struct str line)
+/* Errors quote the name. In "sasl.password: SECRET==", the password comes before the first =, and a password
+ * in base64 may stand alone on a line. So only what looks like a property counts as a name. */
+static bool may_be_name(struct str text)
+{
+    for (size_t i = 0; i < text.n; i++) {
+        char c = text.p[i];
+        if (!(c >= 'a' && c <= 'z') && !(c >= '0' && c <= '9') && c != '.' && c != '_')
+            return false;
+    }
+    return text.n > 0;
+}
+
+static bool refuse_line(const struct reader *r, struct str text, struct str line)
+{
+    size_t number = 1;
+    for (const char *at = text.p; at < line.p; at++)
+        number += *at == '\n';
+
+    char name[32];
+    (void)snprintf(name, sizeof name, "line %zu", number);
+    return refuse(r, name, "must be NAME=VALUE, with a name such as sasl.password");
+}
+
+/* line: a part of `text`. */
+static bool line_read(struct reader *r, struct str text, struct str line)
 {
     struct str left;
     (void)str_next(&line, '=', &left);
-    if (!line.p)
-        return refuse(r, "each line", "must be NAME=VALUE");
+    if (!line.p || !may_be_name(text_trim(left)))
+        return refuse_line(r, text, left);
 
     struct str_owned name = str_dup(text_trim(left)), value = str_dup(text_trim(line));
     r->has_user |= str_eq(name.view, STR("sasl.username"));
@@ -200,7 +224,7 @@ static bool file_read(struct reader *r)
     bool is_valid = connect_setup_read(r->setup, r->setup->def.properties_file, &text, r->result);
     r->options->stamp = hash_str(buf_str(&text), 0);
     for (struct str rest = buf_str(&text), line; is_valid && connect_line_next(&rest, &line);)
-        is_valid = line_read(r, line);
+        is_valid = line_read(r, buf_str(&text), line);
     buf_wipe(&text);
 
     if (is_valid && r->unreadable.fault != CONNECT_OK && protocol_has(r->conf, "ssl")) {
