@@ -43,7 +43,7 @@ export function askBan(context, known, then)
                        text ]) => [kind, given[kind] ? `${text} ${cut(given[kind], 60)}` : text]),
             },
             ...(known.client === undefined
-                    ? [ {name : 'name', label : 'Name or address', required : true} ]
+                    ? [ {name : 'name', label : 'Name, address or range', required : true} ]
                     : []),
             {name : 'seconds', label : 'For how long', value : '3600', options : times},
             {

@@ -122,6 +122,7 @@ export function showTree(root, context)
                     m.publisher && el('a', {href : context.link('clients', [ m.publisher ])},
                                       name(m.publisher)),
                 ],
+                [ 'User', m.userId && name(m.userId) ],
                 [
                     'Expires',
                     m.expirySeconds === undefined ? null : `${duration(m.expirySeconds)} after that`

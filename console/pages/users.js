@@ -19,8 +19,18 @@ const duties = [
     [ 'admin', 'admin: may do everything' ],
 ];
 const ruleHelp =
-    'One rule per line: read, write, readwrite or deny, and a topic filter. %c is the client identifier, %u the user name. ' +
-    'Deny rules come first.';
+    'One rule per line: read, write, readwrite or deny, and a topic filter. %u is the user name. ' +
+    '%c is the client identifier, which a client chooses unless its tenant ties it to the user. Deny rules come first.';
+const networksField = (account) => ({
+    name : 'networks',
+    label : 'Networks',
+    value : (account?.networks ?? []).join(', '),
+    placeholder : '10.0.0.0/8',
+    help : 'Logins from other addresses are refused. Separated by commas; empty allows all.',
+});
+const items = (text) => text.split(',').map((item) => item.trim()).filter(Boolean);
+// Older nodes refuse the member.
+const hasNetworks = (v, account) => items(v.networks).length > 0 || Boolean(account?.networks);
 const rulesText = (account) => (account.rules ?? []).join('\n');
 const lines = (text) =>
     text.split('\n').map((line) => line.trim()).filter((line) => line && !line.startsWith('#'));
@@ -144,10 +154,12 @@ function showUsers(root, context)
                   },
               ]
             : []),
+        networksField(u),
         {name: 'operator', label: 'Role in this console', value: u?.operator ?? 'no', options: duties},
     ];
-    const bodyOf = (v) => ({
-        roles : v.roles.split(',').map((r) => r.trim()).filter(Boolean),
+    const bodyOf = (v, u) => ({
+        roles : items(v.roles),
+        ...(hasNetworks(v, u) ? {networks : items(v.networks)} : {}),
         rules : lines(v.rules),
         operator : v.operator === 'no' ? null : v.operator,
         ...(v.tenant === undefined ? {} : {tenant : v.tenant || null}),
@@ -205,7 +217,7 @@ function showUsers(root, context)
             ],
             submit : async (v) => {
                 await api('PUT', '/user', {user_id : u.name},
-                          {...bodyOf(v), disabled : v.disabled || null});
+                          {...bodyOf(v, u), disabled : v.disabled || null});
                 toast('Saved the user.');
                 reload();
             },
@@ -305,12 +317,17 @@ function showRoles(root, context)
                 type : 'textarea',
                 rows : 8,
                 value : r && rulesText(r),
-                placeholder : 'write up/%c/#\nread down/%c/#',
+                placeholder : 'write up/%u/#\nread down/%u/#',
                 help : ruleHelp,
             },
+            networksField(r),
         ],
         submit : async (v) => {
-            await api('PUT', '/role', {role_id : r?.name ?? v.role, create : r ? null : 'true'},
+            await api('PUT', '/role', {
+                role_id : r?.name ?? v.role,
+                create : r ? null : 'true',
+                networks : hasNetworks(v, r) ? items(v.networks).join(',') : null,
+            },
                       v.rules || '\n');
             toast('Saved the role.');
             reload();
@@ -371,7 +388,8 @@ function showBans(root, context)
                 title : 'Banned',
                 value : (b) => [el('strong', null, name(b.name, 80)),
                                 el('div', {class : 'dim'}, b.kind,
-                                   b.tenant && b.tenant !== 'default' && ` of ${b.tenant}`),
+                                   b.tenant && b.tenant !== 'default' && ` of ${b.tenant}`,
+                                   b.setBy && `, by ${b.setBy}`),
     ],
             },
             {

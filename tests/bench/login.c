@@ -7,6 +7,7 @@
 #include "base/mem.h"
 #include "crypto/password.h"
 #include "net/clock.h"
+#include "lib/acl.h"
 #include "unit/mqtt-broker/auth/token.h"
 
 #define CHECKS 200000
@@ -28,8 +29,8 @@ static void measure_acl(const char *what, int rules)
     double began = bench_cpu();
     for (int i = 0; i < CHECKS; i++) {
         int n = snprintf(topic, sizeof topic, "up/device-1/sensor/%d", i & 1023);
-        allowed += auth_acl_check(acl, STR("ann"), STR("device-1"), AUTH_ACL_WRITE,
-                                  str_view(topic, (size_t)n)) == AUTH_ACL_YES;
+        allowed += acl_check(acl, STR("ann"), STR("device-1"), AUTH_ACL_WRITE,
+                             str_view(topic, (size_t)n)) == AUTH_ACL_YES;
     }
     double took = bench_cpu() - began;
     must(allowed == CHECKS);

@@ -3,10 +3,24 @@
 
 #include "auth/acl.h"
 
+/* auth_acl_decide for QoS 0 without RETAIN, with the rules of mosquitto for an identifier with /. */
+static inline enum auth_acl_verdict acl_check(const struct auth_acl *acl, struct str user,
+                                              struct str client_id, enum auth_acl_action action,
+                                              struct str topic)
+{
+    struct auth_acl_query q = {.user = user,
+                               .client_id = client_id,
+                               .topic = topic,
+                               .action = action,
+                               .permits_slash = true};
+    enum auth_acl_verdict v = auth_acl_decide(acl, &q);
+    return v == AUTH_ACL_UNMATCHED ? AUTH_ACL_NO : v;
+}
+
 static inline bool acl_allows(const struct auth_acl *acl, struct str user, struct str client_id,
                               enum auth_acl_action action, struct str topic)
 {
-    return auth_acl_check(acl, user, client_id, action, topic) == AUTH_ACL_YES;
+    return acl_check(acl, user, client_id, action, topic) == AUTH_ACL_YES;
 }
 
 /* auth_acl_coverage for QoS 0. */

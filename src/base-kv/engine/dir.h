@@ -13,6 +13,7 @@
  *   state/<store>/ the applied state of a store (engine/state.h) */
 #pragma once
 
+#include "base/format.h"
 #include "base/log.h"
 #include "base/uuid.h"
 #include "engine/fs.h"
@@ -77,10 +78,11 @@ unsigned engine_dir_format(const struct engine_dir *d);
 /* Records a later format durably. May be called on any thread. Returns 0 or -errno. */
 must_use int engine_dir_format_raise(struct engine_dir *d, unsigned format);
 
-/* Tells whether a version before format 6 has used the directory, or has written its data. */
-bool engine_dir_is_upgraded(const struct engine_dir *d);
-/* Records that durably. Returns 0 or -errno. */
-must_use int engine_dir_mark_upgraded(struct engine_dir *d);
+/* The format of the oldest version that has used the directory, or has written its data; at least
+ * FORMAT_UNMARKED. */
+enum format engine_dir_oldest_format(const struct engine_dir *d);
+/* Records a lower one durably. Returns 0 or -errno. */
+must_use int engine_dir_mark_upgraded(struct engine_dir *d, enum format from);
 
 /* Counts the opens of this directory, including this one. Peers use it to tell a restarted node
  * from its former process. */

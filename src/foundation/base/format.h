@@ -6,6 +6,8 @@ enum format {
     FORMAT_FIRST = 1,
     /* The first that nodes record, so that no older node may return. Earlier features need only the live nodes. */
     FORMAT_RECORDED = 3,
+    /* The last before any default changed. Earlier versions left no mark that would tell them apart. */
+    FORMAT_UNMARKED = 5,
     FORMAT_NEWEST = 7,
 };
 
@@ -36,4 +38,11 @@ static inline enum format_feature format_first_feature(enum format format)
 static inline unsigned format_protocol(enum format format)
 {
     return format < FORMAT_RECORDED ? 0 : format_needs[format_first_feature(format)].protocol;
+}
+
+/* The name of the row which says, in gossip and in backups, that a cluster was upgraded from this format. */
+static inline const char *format_upgrade_mark(enum format from)
+{
+    static const char *const name[FORMAT_NEWEST] = {[FORMAT_UNMARKED] = "upgraded", "upgraded.6"};
+    return name[from];
 }

@@ -254,3 +254,28 @@ void text_warn(struct text_warnings *w, size_t line, const char *fmt, ...)
                                            : "further warnings from this line on are left out");
     w->count++;
 }
+
+struct str text_take_word(struct str *s)
+{
+    struct str word = {s->p, 0};
+    while (word.n < s->n && s->p[word.n] != ' ' && s->p[word.n] != '\t')
+        word.n++;
+    *s = text_trim(str_view(s->p + word.n, s->n - word.n));
+    return word;
+}
+
+static char lower_case(char c)
+{
+    return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
+}
+
+bool text_eq_ignoring_case(struct str a, struct str b)
+{
+    if (a.n != b.n)
+        return false;
+
+    for (size_t i = 0; i < a.n; i++)
+        if (lower_case(a.p[i]) != lower_case(b.p[i]))
+            return false;
+    return true;
+}

@@ -39,6 +39,12 @@ bool text_value_check(struct str line, struct str value, char out_error[TEXT_ERR
 /* Removes blanks, tabs and carriage returns at both ends. */
 struct str text_trim(struct str s);
 
+/* Returns the first word of *s, and removes it with the blanks behind it. */
+struct str text_take_word(struct str *s);
+
+/* Only letters of ASCII have a case. */
+bool text_eq_ignoring_case(struct str a, struct str b);
+
 /* The edit distance of two names, ignoring case; SIZE_MAX for names of 128 bytes or more. */
 size_t text_edit_distance(struct str a, struct str b);
 

@@ -22,6 +22,7 @@ enum tag {
     TAG_FLAGS = 9,
     TAG_USER = 10,
     TAG_ADDRESS = 11,
+    TAG_LOGIN = 12,
 };
 
 enum flag {
@@ -154,10 +155,11 @@ void codec_msg_encode(struct buf *b, const struct codec_msg *m)
                              (m->is_outdated ? FLAG_OUTDATED : 0u));
 }
 
-void codec_msg_encode_origin(struct buf *b, struct str user, struct str address)
+void codec_msg_encode_origin(struct buf *b, const struct codec_msg_origin *origin)
 {
-    codec_record_opt_bytes(b, TAG_USER, user);
-    codec_record_opt_bytes(b, TAG_ADDRESS, address);
+    codec_record_opt_bytes(b, TAG_USER, origin->user);
+    codec_record_opt_bytes(b, TAG_ADDRESS, origin->address);
+    codec_record_opt_bytes(b, TAG_LOGIN, origin->login);
 }
 
 /* Reads one field.  Returns false when its value is invalid. */
@@ -198,6 +200,7 @@ static bool read_field(const struct codec_field *f, struct codec_msg *m)
         return !f->is_bytes && m->qos <= 2;
     case TAG_USER:
     case TAG_ADDRESS:
+    case TAG_LOGIN:
     default:
         return true; /* about the connection, or a field of a newer version */
     }
@@ -221,16 +224,19 @@ int codec_msg_decode(struct str record, struct codec_msg *out)
     return 0;
 }
 
-void codec_msg_decode_origin(struct str record, struct str *out_user, struct str *out_address)
+struct codec_msg_origin codec_msg_decode_origin(struct str record)
 {
+    struct codec_msg_origin origin = {STR(""), STR(""), STR("")};
     struct codec_cursor c = codec_cursor_of(record);
     struct codec_field f;
     uint8_t kind, version;
-    *out_user = *out_address = str_view("", 0);
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &f))
         if (f.is_bytes && f.tag == TAG_USER)
-            *out_user = f.bytes;
+            origin.user = f.bytes;
         else if (f.is_bytes && f.tag == TAG_ADDRESS)
-            *out_address = f.bytes;
+            origin.address = f.bytes;
+        else if (f.is_bytes && f.tag == TAG_LOGIN)
+            origin.login = f.bytes;
+    return origin;
 }

@@ -126,8 +126,14 @@ static inline size_t codec_msg_encoded_size_max(const struct codec_msg *m)
     return FIELDS_BYTES_MAX + m->topic.n + m->payload.n + m->props.n + m->publisher.n;
 }
 
-/* Appends the publisher's user name and address, for log lines. codec_msg_decode skips them. */
-void codec_msg_encode_origin(struct buf *b, struct str user, struct str address);
+/* The connection that has left a will. */
+struct codec_msg_origin {
+    struct str user, address;
+    struct str login; /* what the broker needs to check the rights of that connection again */
+};
+
+/* Appends the origin to an encoded message. codec_msg_decode skips it. */
+void codec_msg_encode_origin(struct buf *b, const struct codec_msg_origin *origin);
 
 enum codec_msg_outcome {
     CODEC_MSG_E_MALFORMED = 1, /* not a message, or of an unknown version */
@@ -138,4 +144,4 @@ enum codec_msg_outcome {
 must_use int codec_msg_decode(struct str record, struct codec_msg *out);
 
 /* Reads what codec_msg_encode_origin appended; empty if the record has none. */
-void codec_msg_decode_origin(struct str record, struct str *out_user, struct str *out_address);
+struct codec_msg_origin codec_msg_decode_origin(struct str record);

@@ -46,3 +46,9 @@ struct net_cidr {
 
 must_use int net_cidr_parse(struct str text, struct net_cidr *out);
 bool net_cidr_contains(const struct net_cidr *r, const struct net_address *a);
+
+/* Writes the one text that each range has: "10.0.0.0/8" for "10.1.2.3/8", and a single address without /. */
+size_t net_cidr_format(const struct net_cidr *r, char out[NET_ADDRESS_TEXT]);
+
+/* list: ranges with commas between them. An invalid one contains nothing. */
+bool net_cidr_list_contains(struct str list, const struct net_address *a);

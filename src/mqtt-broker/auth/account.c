@@ -7,8 +7,11 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
+#include "base/usec.h"
 #include "crypto/password.h"
+#include "crypto/successor.h"
 #include "definition/user.h"
+#include "net/address.h"
 
 bool auth_account_rules_put(const struct codec_json *rules, struct buf *out)
 {
@@ -29,6 +32,15 @@ static void rules_put(const struct codec_json *record, struct buf *out)
     (void)auth_account_rules_put(codec_json_get(record, "rules"), out);
 }
 
+static void networks_put(const struct codec_json *record, struct buf *out)
+{
+    const struct codec_json *list = codec_json_get(record, "networks");
+    for (size_t i = 0; i < codec_json_count(list); i++) {
+        buf_put_str(out, codec_json_text(codec_json_at(list, i)));
+        buf_put_u8(out, i + 1 < codec_json_count(list) ? ',' : '\n');
+    }
+}
+
 static const struct accounts_record *role_find(const struct accounts_index *index, struct str name)
 {
     const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_ROLE, name);
@@ -40,12 +52,14 @@ static const struct accounts_record *role_find(const struct accounts_index *inde
     return r;
 }
 
-static void role_rules_put(const struct accounts_index *index, struct str name, struct buf *out)
+static void role_read(const struct accounts_index *index, struct str name, struct buf *out_rules,
+                      struct buf *out_networks)
 {
     char error[CODEC_JSON_ERROR_MAX];
     const struct accounts_record *r = role_find(index, name);
     struct codec_json *role = r ? codec_json_parse(r->value, error) : NULL;
-    rules_put(role, out);
+    rules_put(role, out_rules);
+    networks_put(role, out_networks);
     codec_json_free(role);
 }
 
@@ -60,9 +74,9 @@ static struct auth_acl *rules_parse(struct str text)
     return acl;
 }
 
-/* The rules of a user and its roles. */
+/* The rules of a user and its roles. Also appends the networks of these roles. */
 static struct auth_acl *rules_read(const struct accounts_index *index,
-                                   const struct codec_json *user)
+                                   const struct codec_json *user, struct buf *out_networks)
 {
     if (!definition_user_has_rules(user))
         return NULL;
@@ -71,7 +85,7 @@ static struct auth_acl *rules_read(const struct accounts_index *index,
     struct buf text = {0};
     rules_put(user, &text);
     for (size_t i = 0; i < codec_json_count(roles); i++)
-        role_rules_put(index, codec_json_text(codec_json_at(roles, i)), &text);
+        role_read(index, codec_json_text(codec_json_at(roles, i)), &text, out_networks);
 
     struct auth_acl *acl = rules_parse(buf_str(&text));
     buf_deinit(&text);
@@ -99,7 +113,8 @@ static bool account_read_once(const struct accounts_index *index, struct str use
     buf_put_str(&a->name, user);
     buf_put_str(&a->hash, codec_json_text(codec_json_get(j, "password")));
     buf_put_str(&a->tenant, codec_json_text(codec_json_get(j, "tenant")));
-    a->acl = rules_read(index, j);
+    networks_put(j, &a->networks);
+    a->acl = rules_read(index, j, &a->networks);
     codec_json_free(j);
     return true;
 }
@@ -121,7 +136,14 @@ void auth_account_deinit(struct auth_account *a)
     buf_deinit(&a->name);
     buf_deinit(&a->hash);
     buf_deinit(&a->tenant);
+    buf_deinit(&a->networks);
     a->acl = auth_acl_free(a->acl);
+}
+
+uint64_t auth_account_password_digest(const struct auth_account *a)
+{
+    char scratch[CRYPTO_SUCCESSOR_ID_MAX];
+    return hash_str(crypto_hash_identity(buf_str(&a->hash), scratch), 0);
 }
 
 void auth_account_hash_put(const struct accounts_record *user, struct buf *out)
@@ -167,6 +189,7 @@ struct auth_token_roles *auth_token_roles_free(struct auth_token_roles *roles)
     if (!roles)
         return NULL;
     str_free(&roles->names);
+    buf_deinit(&roles->networks);
     auth_acl_free(roles->own);
     return mem_free(roles);
 }
@@ -201,9 +224,9 @@ struct auth_acl *auth_token_roles_read(const struct accounts_index *index,
     do {
         roles->version = accounts_index_version(index, ACCOUNTS_ROLE);
         roles->digest = digest_of_roles(index, roles->names.view);
-        text.n = 0;
+        text.n = roles->networks.n = 0;
         for (struct str rest = roles->names.view, name; rest.n && str_next(&rest, '\n', &name);)
-            role_rules_put(index, name, &text);
+            role_read(index, name, &text, &roles->networks);
     } while (roles->version != accounts_index_version(index, ACCOUNTS_ROLE));
 
     struct auth_acl *acl = rules_parse(buf_str(&text));
@@ -239,6 +262,20 @@ static bool string_list_check(const struct codec_json *j, const char *key,
     return true;
 }
 
+static bool networks_check(const struct codec_json *j, char error[AUTH_ACL_ERROR_MAX])
+{
+    const struct codec_json *list = codec_json_get(j, "networks");
+    for (size_t i = 0; i < codec_json_count(list); i++) {
+        struct str text = codec_json_text(codec_json_at(list, i));
+        struct net_cidr range;
+        if (net_cidr_parse(text, &range) != 0)
+            return FAIL(error,
+                        "networks has \"%.*s\", but needs addresses or ranges like 10.0.0.0/8",
+                        (int)usec_min(text.n, 60), text.p);
+    }
+    return string_list_check(j, "networks", error);
+}
+
 static bool is_operator_role(struct str s)
 {
     return str_eq(s, STR("read")) || str_eq(s, STR("operate")) || str_eq(s, STR("admin"));
@@ -256,7 +293,7 @@ static bool record_check(enum accounts_kind kind, const struct codec_json *j,
     size_t line;
     if (codec_json_kind(j) != CODEC_JSON_OBJECT)
         return FAIL(error, "the value must be a JSON object");
-    if (!string_list_check(j, "rules", error) ||
+    if (!string_list_check(j, "rules", error) || !networks_check(j, error) ||
         (kind == ACCOUNTS_USER && !string_list_check(j, "roles", error)))
         return false;
     if (kind == ACCOUNTS_USER && password && !crypto_password_can_check(codec_json_text(password)))

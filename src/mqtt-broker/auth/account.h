@@ -1,8 +1,8 @@
 /* The format of user and role records (accounts/accounts.h).
  *
  *   user  {"password": HASH, "disabled": true, "tenant": NAME, "operator": ROLE, "roles": [NAME...],
- *          "rules": [RULE...]}
- *   role  {"rules": [RULE...]}
+ *          "rules": [RULE...], "networks": [RANGE...]}
+ *   role  {"rules": [RULE...], "networks": [RANGE...]}
  *
  * A RULE is "ACCESS FILTER" with the access words, %c and %u of the ACL file. Deny rules come first,
  * whether the user or a role has them. A user without roles and rules has those of the ACL files.
@@ -20,6 +20,7 @@ struct auth_account {
     struct buf name;
     struct buf hash;        /* of the password; empty: none */
     struct buf tenant;      /* empty: that of the listener */
+    struct buf networks;    /* a line of ranges for the user and each role that has any */
     struct auth_acl *acl;   /* NULL: the rules of the ACL files */
     uint64_t version;       /* of the record */
     uint64_t roles_version; /* version of all roles when the rules were read */
@@ -32,12 +33,15 @@ struct auth_account {
 must_use bool auth_account_read(const struct accounts_index *x, struct str user,
                                 struct auth_account *a);
 void auth_account_deinit(struct auth_account *a);
+/* Changes with the password, but not when the cluster replaces a weak hash. */
+uint64_t auth_account_password_digest(const struct auth_account *a);
 /* Appends the password hash in the record of a user, if it has one. */
 void auth_account_hash_put(const struct accounts_record *user, struct buf *out);
 
 /* The roles that a token names. Their rules can change while its client is connected. */
 struct auth_token_roles {
     struct str_owned names; /* one on each line */
+    struct buf networks;    /* as in struct auth_account */
     struct auth_acl *own;   /* the rules in the token; NULL: none */
     uint64_t version;       /* of all roles when the rules were last checked */
     uint64_t digest;        /* of these roles */

@@ -4,7 +4,9 @@
  * 2. The rules of one user are adjacent, deny rules first. The patterns come last in the same
  *    order. The first rule that matches decides.
  * 3. A user name or client identifier with + or # never replaces %u or %c, as the pattern would
- *    then match topics of other clients. */
+ *    then match topics of other clients. Nor does an identifier with /, unless the query permits it.
+ * 4. A rule whose variable has no such value never allows. If it denies, it applies to all topics
+ *    below the levels before that variable. */
 #include "auth/acl.h"
 
 #include <stdio.h>
@@ -13,6 +15,7 @@
 #include "base/mem.h"
 #include "base/text.h"
 #include "codec/topic.h"
+#include "definition/slip.h"
 
 enum {
     ACCESS_DENY = 4, /* with the actions that it denies */
@@ -28,7 +31,7 @@ struct rule {
     uint64_t prefix_tail, prefix_tail_mask;
     size_t number;  /* position in the file */
     uint8_t access; /* set of enum auth_acl_action, and ACCESS_DENY */
-    bool is_pattern, has_variable, needs_user;
+    bool is_pattern, has_variable, needs_user, needs_client_id;
     bool is_exact; /* these three as in auth_acl_rule; is_exact only with wildcards */
     uint8_t excluded_qos, excluded_retain;
 };
@@ -41,16 +44,6 @@ struct auth_acl {
     bool is_for_one_client; /* the rules of one client */
     bool has_qos_condition;
 };
-
-/* Returns the first word of *s and removes it. */
-static struct str take_word(struct str *s)
-{
-    struct str word = {s->p, 0};
-    while (word.n < s->n && s->p[word.n] != ' ' && s->p[word.n] != '\t')
-        word.n++;
-    *s = text_trim(str_view(s->p + word.n, s->n - word.n));
-    return word;
-}
 
 /* ---- parsing ---- */
 
@@ -90,7 +83,7 @@ static const struct {
  * is "read" or another access word. */
 static bool read_access(struct parser *r, struct str *rest, uint8_t *out)
 {
-    struct str after = *rest, first = take_word(&after);
+    struct str after = *rest, first = text_take_word(&after);
     struct text_lookalike lookalike;
     *out = ACCESS_ALL;
     for (size_t i = 0; i < countof(accesses); i++) {
@@ -136,8 +129,9 @@ static void set_variables(struct rule *rule)
     for (size_t i = 0; rule->is_pattern && i + 1 < rule->filter.n; i++)
         if (rule->filter.p[i] == '%') {
             rule->needs_user |= rule->filter.p[i + 1] == 'u';
-            rule->has_variable |= rule->filter.p[i + 1] == 'u' || rule->filter.p[i + 1] == 'c';
+            rule->needs_client_id |= rule->filter.p[i + 1] == 'c';
         }
+    rule->has_variable = rule->needs_user || rule->needs_client_id;
 }
 
 static bool read_filter(struct parser *r, struct str rest, struct rule *rule)
@@ -170,7 +164,7 @@ static bool read_line(struct parser *r)
     struct str rest = text_trim(r->line);
     if (rest.n == 0 || rest.p[0] == '#')
         return true;
-    struct str key = take_word(&rest);
+    struct str key = text_take_word(&rest);
     if (str_eq(key, STR("user"))) {
         r->user = rest;
         return rest.n ? text_value_check(r->line, rest, r->error) : FAIL(r, "user needs a name");
@@ -257,7 +251,7 @@ bool auth_acl_new_ordered(const struct auth_acl_rule *in, size_t count, struct a
         r.line = str_view(at, x->filter.n);
         is_valid = r.line.n == 0 || read_filter(&r, r.line, rule);
         if (x->is_exact)
-            rule->has_variable = rule->needs_user = false;
+            rule->has_variable = rule->needs_user = rule->needs_client_id = false;
         rule->is_exact = x->is_exact && !is_wildcard_free(r.line);
         rule->excluded_qos = x->excluded_qos;
         rule->excluded_retain = x->excluded_retain;
@@ -321,67 +315,6 @@ struct auth_acl *auth_acl_free(struct auth_acl *acl)
 
 /* ---- warnings ---- */
 
-static bool contains(struct str s, const char *part)
-{
-    return memmem(s.p, s.n, part, strlen(part)) != NULL;
-}
-
-static bool is_access_word(struct str word)
-{
-    for (size_t i = 0; i < countof(accesses); i++)
-        if (str_eq(word, str_of(accesses[i].name)))
-            return true;
-    return false;
-}
-
-static bool is_quoted(struct str s)
-{
-    return s.n > 1 && (s.p[0] == '"' || s.p[0] == '\'') && memchr(s.p + 1, s.p[0], s.n - 1);
-}
-
-static bool has_comment(struct str s)
-{
-    return contains(s, " #") || contains(s, "\t#") || contains(s, " //") || contains(s, " ;");
-}
-
-static const char *user_warning(struct str name)
-{
-    if (has_comment(name))
-        return "the comment is part of the user name: a comment needs a line of its own";
-    if (is_quoted(name))
-        return "the quotes are part of the user name";
-    if (contains(name, ", "))
-        return "this is one user name with a comma: each user needs a line and rules of its own";
-    if (str_eq(name, STR("*")) || str_eq(name, STR("#")) || str_eq(name, STR("%u")))
-        return "a user name has no wildcards: use pattern lines for all users";
-    return NULL;
-}
-
-static const char *rule_warning(struct str rest, bool is_pattern)
-{
-    struct str filter = rest;
-    if (is_access_word(take_word(&filter)) && filter.n == 0)
-        return "the topic filter is missing: the line allows the topic with the name of the access";
-    if (filter.n == 0)
-        filter = rest;
-    struct str after = filter;
-    if (is_access_word(take_word(&after)) && after.n)
-        return "the second access word is part of the topic filter: write readwrite for both";
-    if (has_comment(filter))
-        return "the comment is part of the topic filter: a comment needs a line of its own";
-    if (is_quoted(filter))
-        return "the quotes are part of the topic filter";
-    if (contains(filter, ", "))
-        return "this is one topic filter with a comma: each filter needs a line of its own";
-    if (!is_pattern && (contains(filter, "%u") || contains(filter, "%c")))
-        return "%u and %c are replaced in pattern lines only";
-    if (contains(filter, "${"))
-        return "${...} is not replaced: use %u or %c in a pattern line";
-    if (str_eq(filter, STR("*")) || contains(filter, "/*"))
-        return "* is no wildcard: use + or #";
-    return NULL;
-}
-
 void auth_acl_warn(struct str text, struct text_warnings *w)
 {
     struct str line;
@@ -389,13 +322,36 @@ void auth_acl_warn(struct str text, struct text_warnings *w)
         struct str rest = text_trim(line);
         if (rest.n == 0 || rest.p[0] == '#')
             continue;
-        struct str key = take_word(&rest);
+        struct str key = text_take_word(&rest);
         const char *warning = str_eq(key, STR("user"))
-                                  ? user_warning(rest)
-                                  : rule_warning(rest, str_eq(key, STR("pattern")));
+                                  ? definition_slip_in_user(rest)
+                                  : definition_slip_in_rule(rest, str_eq(key, STR("pattern")));
         if (warning)
             text_warn(w, number, "%s", warning);
     }
+}
+
+const char *auth_acl_find_slip(const struct auth_acl *acl, struct str *out_filter)
+{
+    for (size_t i = 0; acl && i < acl->count; i++) {
+        const struct rule *r = &acl->rule[i];
+        const char *slip = definition_slip_in_filter(r->filter, r->is_pattern);
+        if (!slip && r->access == ACCESS_ALL) /* its line may have had a single word */
+            slip = definition_slip_in_rule(r->filter, r->is_pattern);
+        if (slip) {
+            *out_filter = r->filter;
+            return slip;
+        }
+    }
+    return NULL;
+}
+
+bool auth_acl_uses_client_id(const struct auth_acl *acl)
+{
+    for (size_t i = acl ? acl->first_pattern : 0; acl && i < acl->count; i++)
+        if (acl->rule[i].needs_client_id)
+            return true;
+    return false;
 }
 
 /* ---- checking ---- */
@@ -414,55 +370,79 @@ static size_t first_rule_of_user(const struct auth_acl *acl, struct str user)
     return low;
 }
 
-/* The filter of a rule for this client; a view into *scratch or the rule. */
-static struct str expand_filter(const struct rule *r, struct str user, struct str client_id,
-                                struct buf *scratch)
-{
-    if (!r->has_variable)
-        return r->filter;
-    scratch->n = 0;
-    for (size_t i = 0; i < r->filter.n; i++) {
-        char next = r->filter.p[i] == '%' && i + 1 < r->filter.n ? r->filter.p[i + 1] : 0;
-        if (next == 'u' || next == 'c')
-            buf_put_str(scratch, next == 'u' ? user : client_id);
-        else
-            buf_put_u8(scratch, (uint8_t)r->filter.p[i]);
-        i += next == 'u' || next == 'c';
-    }
-    return buf_str(scratch);
-}
-
 /* Iterates over the rules for one client: the rules of its user, then the patterns. */
 struct rule_iter {
     const struct auth_acl *acl;
     struct str user, client_id;
     size_t next;
     struct buf scratch;
-    bool has_plain_names;     /* user name and client identifier have no + or # */
-    bool has_skipped_pattern; /* a pattern was skipped because of the names of the client */
+    bool has_plain_names;          /* user name and client identifier have no + or # */
+    bool fills_user, fills_client; /* these names may replace %u and %c */
+    bool has_skipped_pattern;      /* a pattern was skipped because of the names of the client */
 };
 
-static struct rule_iter rule_iter_begin(const struct auth_acl *acl, struct str user,
-                                        struct str client_id)
+/* As "pump/cmd", a device would get the topics below those of the pump. A user name is not its choice. */
+static bool reaches_other_levels(const struct auth_acl_query *q)
 {
-    return (struct rule_iter){.acl = acl,
-                              .user = user,
-                              .client_id = client_id,
-                              .next = first_rule_of_user(acl, user),
-                              .has_plain_names =
-                                  is_wildcard_free(user) && is_wildcard_free(client_id)};
+    bool has_slash = q->client_id.n > 0 && memchr(q->client_id.p, '/', q->client_id.n);
+    return has_slash && !q->permits_slash && !str_eq(q->client_id, q->user);
 }
 
-/* Tells whether a rule applies to the client. For a client with a wildcard in its names, only deny
- * patterns without variables apply. */
+static struct rule_iter rule_iter_begin(const struct auth_acl *acl, const struct auth_acl_query *q)
+{
+    bool is_user_plain = is_wildcard_free(q->user), is_id_plain = is_wildcard_free(q->client_id);
+    return (struct rule_iter){.acl = acl,
+                              .user = q->user,
+                              .client_id = q->client_id,
+                              .next = first_rule_of_user(acl, q->user),
+                              .has_plain_names = is_user_plain && is_id_plain,
+                              .fills_user = is_user_plain && q->user.n > 0,
+                              .fills_client = is_id_plain && !reaches_other_levels(q)};
+}
+
+/* The filter of a rule for this client; a view into iter->scratch or the rule. Empty: all topics. */
+static struct str expand_filter(struct rule_iter *iter, const struct rule *r)
+{
+    struct buf *out = &iter->scratch;
+    size_t level_start = 0;
+    if (!r->has_variable)
+        return r->filter;
+
+    out->n = 0;
+    for (size_t i = 0; i < r->filter.n; i++) {
+        char next = r->filter.p[i] == '%' && i + 1 < r->filter.n ? r->filter.p[i + 1] : 0;
+        if (next != 'u' && next != 'c') {
+            buf_put_u8(out, (uint8_t)r->filter.p[i]);
+            if (r->filter.p[i] == '/')
+                level_start = out->n;
+            continue;
+        }
+
+        if (!(next == 'u' ? iter->fills_user : iter->fills_client)) { /* invariant 4 */
+            out->n = level_start;
+            if (level_start > 0)
+                buf_put_u8(out, '#');
+            break;
+        }
+        buf_put_str(out, next == 'u' ? iter->user : iter->client_id);
+        i++;
+    }
+    return buf_str(out);
+}
+
+/* Tells whether a rule applies to the client. As in mosquitto, a wildcard in either name switches all
+ * allowing patterns of a file off. */
 static bool rule_iter_accept(struct rule_iter *iter, const struct rule *r)
 {
     if (!r->is_pattern || (iter->acl->is_for_one_client && !r->has_variable))
         return true;
-    if (iter->has_plain_names)
-        return !r->needs_user || iter->user.n > 0;
-    iter->has_skipped_pattern = true;
-    return (r->access & ACCESS_DENY) && !r->has_variable;
+
+    bool is_deny = r->access & ACCESS_DENY;
+    if (!iter->has_plain_names || (r->needs_client_id && !iter->fills_client)) {
+        iter->has_skipped_pattern = true;
+        return is_deny;
+    }
+    return is_deny || !r->needs_user || iter->fills_user;
 }
 
 /* The next rule for this client; NULL: no further rule. */
@@ -479,10 +459,10 @@ static const struct rule *rule_iter_next(struct rule_iter *iter)
 static enum codec_topic_relation rule_iter_compare(struct rule_iter *iter, const struct rule *r,
                                                    struct str topic)
 {
-    if (r->filter.n == 0)
+    struct str filter = expand_filter(iter, r);
+    if (filter.n == 0 && (r->filter.n == 0 || (r->access & ACCESS_DENY)))
         return CODEC_TOPIC_COVERS;
-    return codec_topic_compare(expand_filter(r, iter->user, iter->client_id, &iter->scratch),
-                               topic);
+    return codec_topic_compare(filter, topic);
 }
 
 /* A quick check, as most rules are about other topics: false if the action or the literal prefix
@@ -511,7 +491,7 @@ static bool conditions_hold(const struct rule *r, const struct auth_acl_query *q
 static enum auth_acl_verdict decide_for_qos(const struct auth_acl *acl,
                                             const struct auth_acl_query *q, unsigned qos)
 {
-    struct rule_iter iter = rule_iter_begin(acl, q->user, q->client_id);
+    struct rule_iter iter = rule_iter_begin(acl, q);
     enum auth_acl_action action = q->action;
     struct str topic = q->topic;
     uint64_t first = first_bytes(topic);
@@ -543,19 +523,9 @@ enum auth_acl_verdict auth_acl_decide(const struct auth_acl *acl, const struct a
     return best;
 }
 
-enum auth_acl_verdict auth_acl_check(const struct auth_acl *acl, struct str user,
-                                     struct str client_id, enum auth_acl_action action,
-                                     struct str topic)
-{
-    struct auth_acl_query q = {
-        .user = user, .client_id = client_id, .topic = topic, .action = action};
-    enum auth_acl_verdict v = auth_acl_decide(acl, &q);
-    return v == AUTH_ACL_UNMATCHED ? AUTH_ACL_NO : v;
-}
-
 bool auth_acl_denies_group(const struct auth_acl *acl, const struct auth_acl_query *q)
 {
-    struct rule_iter iter = rule_iter_begin(acl, q->user, q->client_id);
+    struct rule_iter iter = rule_iter_begin(acl, q);
     bool is_denied = false, denies_all = false, is_allowed = false;
     for (const struct rule *r; (r = rule_iter_next(&iter)) != NULL;) {
         if (!(r->access & AUTH_ACL_READ) || !str_has_prefix(r->filter, STR("$share/")))
@@ -587,7 +557,7 @@ static enum codec_topic_relation compare_to_subscription(struct rule_iter *iter,
 struct auth_acl_coverage auth_acl_coverage(const struct auth_acl *acl,
                                            const struct auth_acl_query *q)
 {
-    struct rule_iter iter = rule_iter_begin(acl, q->user, q->client_id);
+    struct rule_iter iter = rule_iter_begin(acl, q);
     struct auth_acl_coverage c = {.cover = AUTH_ACL_NONE};
     for (const struct rule *r; !c.is_complete && (r = rule_iter_next(&iter)) != NULL;) {
         enum codec_topic_relation rel = compare_to_subscription(&iter, r, q);

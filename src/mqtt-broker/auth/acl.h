@@ -34,6 +34,11 @@ must_use int auth_acl_parse(struct str text, struct auth_acl **out_acl, size_t *
 /* Warns about the lines of a valid file that probably do not mean what their author intended. They
  * keep the meaning that they have for mosquitto. */
 void auth_acl_warn(struct str text, struct text_warnings *w);
+/* The first such warning about parsed rules, with its filter; NULL: none. Accepts NULL. */
+const char *auth_acl_find_slip(const struct auth_acl *acl, struct str *out_filter);
+/* Tells whether a rule has %c. Accepts NULL. */
+bool auth_acl_uses_client_id(const struct auth_acl *acl);
+
 /* Parses the rules of one client. All lines are pattern lines. A rule without %u and %c applies
  * whatever the names of the client are. */
 must_use int auth_acl_parse_for_client(struct str text, struct auth_acl **out_acl, size_t *out_line,
@@ -64,9 +69,9 @@ enum auth_acl_verdict {
     AUTH_ACL_NO,
     AUTH_ACL_YES,
     /* The rules of the user do not decide, and patterns cannot be applied to a user name or client
-     * identifier that contains + or #. */
+     * identifier that contains + or #, or to an identifier with /. */
     AUTH_ACL_ERROR,
-    AUTH_ACL_UNMATCHED, /* only from auth_acl_decide */
+    AUTH_ACL_UNMATCHED, /* no rule is about this topic */
 };
 
 struct auth_acl_query {
@@ -75,15 +80,12 @@ struct auth_acl_query {
     enum auth_acl_action action;
     uint8_t qos; /* of the publish or the SUBSCRIBE */
     bool is_retain;
+    bool permits_slash; /* a client identifier with / replaces %c */
 };
 
 /* Tells whether the client may publish to (WRITE) or receive from (READ) this topic name. It may
  * receive what it could subscribe to with some QoS. */
 enum auth_acl_verdict auth_acl_decide(const struct auth_acl *acl, const struct auth_acl_query *q);
-/* The same for QoS 0 without RETAIN. A topic without a matching rule is denied. */
-enum auth_acl_verdict auth_acl_check(const struct auth_acl *acl, struct str user,
-                                     struct str client_id, enum auth_acl_action action,
-                                     struct str topic);
 
 /* Tells whether the rules forbid the shared subscription $share/GROUP/FILTER, which is q->topic. Only
  * rules that begin with $share/ count. `deny $share/#` spares the subscriptions that such a rule allows. */
@@ -92,7 +94,7 @@ bool auth_acl_denies_group(const struct auth_acl *acl, const struct auth_acl_que
 /* The part of a filter's topics that a client may read. */
 enum auth_acl_cover {
     AUTH_ACL_NONE, /* none: refuse the subscription */
-    AUTH_ACL_SOME, /* maybe some: grant it and ask auth_acl_check for each topic */
+    AUTH_ACL_SOME, /* maybe some: grant it and ask auth_acl_decide for each topic */
     AUTH_ACL_ALL,
 };
 struct auth_acl_coverage {

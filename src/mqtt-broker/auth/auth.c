@@ -47,7 +47,7 @@ struct auth_files {
     struct auth_password *password;
     size_t password_count, password_cap;
     uint64_t secret[4];
-    bool upgrades_hashes;
+    bool has_password_file, upgrades_hashes;
     struct map by_user;
     struct buf warnings;
     struct auth_acl *acl;
@@ -198,6 +198,7 @@ int auth_files_new(const struct auth_conf *conf, char out_error[AUTH_ERROR_MAX],
     atomic_init(&f->refs, 1);
     memcpy(f->secret, conf->secret, sizeof f->secret);
     f->plugins = conf->plugins;
+    f->has_password_file = conf->password_file != NULL;
     f->upgrades_hashes = conf->upgrades_hashes;
     int r = conf->password_file ? passwords_read(f, conf->password_file, out_error) : 0;
     if (r == 0 && conf->acl_file)
@@ -298,6 +299,11 @@ struct str auth_hash_find(const struct auth_files *f, struct str user)
 bool auth_has_user(const struct auth_files *f, struct str user)
 {
     return auth_hash_find(f, user).n > 0;
+}
+
+bool auth_lacks_user(const struct auth_files *f, struct str user)
+{
+    return f && f->has_password_file && !auth_has_user(f, user);
 }
 
 const struct auth_password *auth_files_passwords(const struct auth_files *f, size_t *out_count)

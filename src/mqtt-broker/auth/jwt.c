@@ -230,6 +230,11 @@ bool auth_jwt_reads_roles(const struct auth_jwt *jwt)
     return jwt->roles_claim.n > 0;
 }
 
+bool auth_jwt_names_client(const struct auth_jwt *jwt)
+{
+    return jwt->client_claim.n > 0;
+}
+
 bool auth_jwt_reads_tenant(const struct auth_jwt *jwt)
 {
     return jwt->tenant_claim.n > 0;

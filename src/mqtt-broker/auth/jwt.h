@@ -51,6 +51,7 @@ bool auth_jwt_has_keys(const struct auth_jwt *j);
 uint64_t auth_jwt_settings_hash(const struct auth_jwt *j);
 bool auth_jwt_reads_roles(const struct auth_jwt *j);
 bool auth_jwt_reads_tenant(const struct auth_jwt *j);
+bool auth_jwt_names_client(const struct auth_jwt *j);
 /* Appends one line for each skipped key of this URL, or of the files if url is empty. */
 void auth_jwt_warnings_put(const struct auth_jwt *j, struct str url, struct buf *out);
 /* All URLs had the keys of j at this time of net_clock_now, or later. */

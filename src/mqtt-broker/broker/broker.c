@@ -215,6 +215,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_slow_init(l);
     broker_admission_init(l);
     broker_sender_init(l);
+    broker_will_init(l);
     broker_rehash_init(l);
     broker_held_publish_init(l);
     broker_contact_init(l);
@@ -240,6 +241,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_room_deinit(l);
     broker_dispatch_deinit(l);
     broker_input_deinit(l);
+    broker_will_deinit(l);
     broker_sender_deinit(l);
     broker_admission_deinit(l);
     broker_held_publish_deinit(l);
@@ -367,6 +369,7 @@ struct broker *broker_free(struct broker *b)
     for (unsigned i = 0; i < b->loop_count; i++)
         loop_deinit(&b->loop[i]);
     for (size_t i = 0; i < b->listener_count; i++) {
+        str_free(&b->listener[i]->networks);
         mem_free(b->listener[i]->name);
         mem_free(b->listener[i]);
     }
@@ -392,6 +395,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     listener->tenant = broker_tenant_find(b, conf->tenant ? str_of(conf->tenant) : STR("default"));
     must(listener->tenant);
     listener->auth = conf->auth;
+    str_set(&listener->networks, str_of(conf->networks ? conf->networks : ""));
     listener->in_max = conf->in_max;
     listener->name = mem_dup_text(conf->name);
     listener->session_conf = (struct session_conf){
@@ -421,6 +425,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     b->listener = mem_grow(b->listener, &b->listener_cap, b->listener_count + 1, sizeof(listener));
     int r = net_listener_new(b->loop[0].net, &net, out_error, &listener->net);
     if (r) {
+        str_free(&listener->networks);
         mem_free(listener->name);
         mem_free(listener);
         return err_trace(r);

@@ -110,12 +110,17 @@ struct broker_listen_conf {
     struct net_listener_conf net; /* the broker sets accepted, arg, loop and loop_count */
     const char *tenant;           /* NULL: "default" */
     struct auth_chain auth;
+    const char *networks;    /* of its clients, for net_cidr_list_contains; NULL or empty: all */
     usec_t connect_usec_max; /* time until CONNECT must have arrived; 0: 20 s */
     /* bytes that may wait for one client before deliveries to it stop; 0: 1 MiB */
     size_t out_bytes_max;
     /* limits for all clients of the listener together, in addition to those of the tenant */
     struct broker_inbound_max in_max;
 };
+
+/* $SYS belongs to the broker (MQTT 4.7.2). Only bridges of other brokers may report there, below
+ * $SYS/broker/connection/, whether they are connected. */
+bool broker_topic_is_reserved(struct str topic);
 
 /* Returns 0, or -errno with one sentence in out_error. */
 must_use int broker_listen(struct broker *b, const struct broker_listen_conf *conf,

@@ -19,9 +19,10 @@
 
 struct broker_settings {
     _Atomic uint32_t refs;
-    struct session_settings value;  /* session/settings.h: names, defaults and bounds */
-    struct str_owned response_info; /* %c and %u stand for client identifier and user name */
-    struct str_owned login_name;    /* a second name of the tenant in logins; empty: none */
+    struct session_settings value;        /* session/settings.h: names, defaults and bounds */
+    struct str_owned response_info;       /* %c and %u stand for client identifier and user name */
+    struct str_owned client_id_separator; /* for ClientIdBeginsWithUser */
+    struct str_owned login_name;          /* a second name of the tenant in logins; empty: none */
 };
 
 /* Creates a snapshot of these values with one reference. Set the other fields before another thread

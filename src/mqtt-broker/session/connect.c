@@ -367,7 +367,7 @@ void session_ack_user_props_set(struct session *s, struct str user_props)
 static bool client_id_set(struct session *s, struct str sent, const struct session_authenticated *a)
 {
     s->is_assigned_id = sent.n == 0;
-    struct str id = s->is_assigned_id ? a->assigned_client_id : sent;
+    struct str id = s->is_assigned_id || a->replaces_client_id ? a->assigned_client_id : sent;
     must(id.n > 0);
     if (a->client_prefix.n + id.n > UINT16_MAX)
         return false;

@@ -266,6 +266,7 @@ enum session_event_type {
 struct session_authenticated {
     const struct session_settings *settings; /* borrowed while the session lives */
     struct str assigned_client_id; /* for a client without an identifier; must not be empty then */
+    bool replaces_client_id;       /* that identifier is also for a client that has sent one */
     struct str client_prefix;      /* the name of the session has it before the identifier */
     struct str response_info;      /* sent if the client asked for it; empty: none */
     struct str auth_data;          /* of the last step of enhanced authentication */

@@ -36,16 +36,23 @@ struct named_value {
     int64_t value;
 };
 
-static const struct named_value former_default[] = {
-    {"NoLWTWhenServerShuttingDown", 1},
-    {"RefuseConnectWhenUnavailable", 1},
-    {"PersistentTopicAlias", 1},
+static const struct {
+    const char *name;
+    int64_t value;
+    enum format last_format; /* of the versions that had this default */
+} former_default[] = {
+    {"NoLWTWhenServerShuttingDown", 1, 5},
+    {"RefuseConnectWhenUnavailable", 1, 5},
+    {"PersistentTopicAlias", 1, 5},
+    {"ClientIdSlashInRules", 1, 6},
 };
 
-int64_t session_settings_former_default(const struct session_setting *row)
+int64_t session_settings_former_default(const struct session_setting *row,
+                                        enum format oldest_format)
 {
     for (size_t i = 0; i < countof(former_default); i++)
-        if (str_eq(str_of(row->name), str_of(former_default[i].name)))
+        if (oldest_format <= former_default[i].last_format &&
+            str_eq(str_of(row->name), str_of(former_default[i].name)))
             return former_default[i].value;
     return row->value_default;
 }

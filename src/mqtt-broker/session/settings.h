@@ -3,6 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/format.h"
 #include "codec/topic.h"
 
 /* A snapshot that does not change once it is shared. */
@@ -69,9 +70,10 @@ void session_settings_clamp(struct session_settings *s);
 /* Every setting at its default. */
 void session_settings_init(struct session_settings *s);
 
-/* The default of a setting in a cluster that began before data format 6, whose clients may rely on
+/* The default of a setting in a cluster that began with this data format, whose clients may rely on
  * the behaviour of that time. */
-int64_t session_settings_former_default(const struct session_setting *row);
+int64_t session_settings_former_default(const struct session_setting *row,
+                                        enum format oldest_format);
 
 /* Returns the settings for a connected client after a change. `at_connect` has the settings at its
  * CONNECT and `now` those of the tenant. Each setting comes from one or the other, depending on

@@ -19,6 +19,7 @@ enum accounts_kind {
     ACCOUNTS_CONNECTOR = 'c',
 };
 
+#define ACCOUNTS_ADDRESS_BAN "address " /* begins the name of a ban of ADDRESS or ADDRESS/LENGTH */
 #define ACCOUNTS_NAME_MAX 65535
 #define ACCOUNTS_VALUE_MAX 65536
 #define ACCOUNTS_PAGE_MAX 1000 /* records in one reply */

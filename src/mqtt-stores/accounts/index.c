@@ -43,6 +43,7 @@ struct accounts_index {
     _Atomic uint64_t version[KIND_COUNT];
     _Atomic size_t count[KIND_COUNT];
     _Atomic uint64_t changed_user[ACCOUNTS_RECENT_USERS]; /* by the version before the change */
+    _Atomic uint64_t banned_lengths[2]; /* a bit for each prefix length that a ban has had */
     _Atomic uint64_t barrier;
     uint64_t digest;
 };
@@ -267,8 +268,25 @@ static void reserve_slot(struct accounts_index *index, enum accounts_kind kind)
     index->conf.reclaim(index->conf.arg, old, table_reclaimed);
 }
 
+bool accounts_index_may_ban_length(const struct accounts_index *index, unsigned length)
+{
+    return atomic_load(&index->banned_lengths[length / 64]) >> length % 64 & 1;
+}
+
+static void note_banned_length(struct accounts_index *index, const struct accounts_record *r)
+{
+    if (r->kind != ACCOUNTS_BAN || !str_has_prefix(r->name, STR(ACCOUNTS_ADDRESS_BAN)))
+        return;
+
+    struct str rest = r->name, address;
+    uint64_t length;
+    if (str_next(&rest, '/', &address) && rest.n > 0 && str_to_u64(rest, &length) && length < 128)
+        atomic_fetch_or(&index->banned_lengths[length / 64], (uint64_t)1 << length % 64);
+}
+
 void accounts_index_put(struct accounts_index *index, struct accounts_item *item)
 {
+    note_banned_length(index, &item->record);
     item->refs++;
     index->digest += item->digest;
     item->hash = hash_of(item->record.kind, item->record.name);
@@ -324,6 +342,7 @@ void accounts_index_replace(struct accounts_index *index, struct accounts_item *
 
     struct tables *fresh = tables_new(counts);
     for (size_t i = 0; i < count; i++) {
+        note_banned_length(index, &item[i]->record);
         item[i]->refs++;
         index->digest += item[i]->digest;
         item[i]->hash = hash_of(item[i]->record.kind, item[i]->record.name);

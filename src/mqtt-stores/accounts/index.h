@@ -40,6 +40,9 @@ uint64_t accounts_user_hash(struct str name);
 /* The hash of the user whose change has raised the version of the users from this one, which must be
  * below the present one. Returns 0 if that is forgotten, or if all users were replaced. */
 uint64_t accounts_index_changed_user(const struct accounts_index *index, uint64_t version);
+/* False: no ban is about a range with this prefix length, which is below 128. That spares each login a
+ * lookup for every range that contains its address. */
+bool accounts_index_may_ban_length(const struct accounts_index *index, unsigned length);
 /* The number of records of this kind. */
 size_t accounts_index_count(const struct accounts_index *index, enum accounts_kind kind);
 /* The barrier of the last accounts_command_barrier that this node has applied. */

@@ -16,6 +16,7 @@
 #include "base/outcome.h"
 #include "base/usec.h"
 #include "base/uuid.h"
+#include "codec/msg.h"
 #include "codec/topic.h"
 #include "contact/times.h"
 #include "directory/directory.h"
@@ -62,9 +63,8 @@ struct stores_delivery {
 
 struct stores_will {
     struct str tenant, client;
-    /* of the connection that left it; empty if an older version stored it */
-    struct str user, address;
-    const struct codec_msg *msg; /* its incarnation and exchange identify repetitions */
+    struct codec_msg_origin origin; /* older versions have stored only parts of it, or none */
+    const struct codec_msg *msg;    /* its incarnation and exchange identify repetitions */
     uint64_t id;
     uint64_t alive_hlc; /* as in struct stores_retain_rules */
     /* Not empty: this is no will, and msg has only the numbers. STORES_EVENT_CONNECTED, or why the
@@ -273,6 +273,7 @@ struct stores_attach {
     bool binds_user, ignores_binding; /* as in struct inbox_attach */
     struct str address;               /* address of the client; stored with the will */
     const struct codec_msg *will;     /* NULL: none */
+    struct str will_login;            /* codec_msg_origin.login */
     uint32_t will_delay_sec;
     struct str presence; /* for stores_will; empty: the connection is not reported */
 };

@@ -27,7 +27,7 @@ struct api_data_format {
     enum format recorded;     /* versions without it refuse the node's data and membership */
     enum format in_use;       /* the node writes this one */
     struct uuid awaited_node; /* may run an older version and prevents the switch; zero: none */
-    bool is_upgraded;         /* the cluster began before format 6, and keeps the former defaults */
+    enum format oldest; /* of the versions that the cluster has run: it keeps their defaults */
 };
 
 /* A virtual IP address that this node is configured with. */
@@ -80,8 +80,8 @@ struct api_conf {
     bool is_health_open;         /* /healthz and /readyz need no token */
     bool speaks_bifromq;         /* see bifromq/bifromq_priv.h */
     const struct log *log;
-    /* Sets data_format->is_upgraded for the whole cluster. */
-    void (*mark_upgraded)(void *arg);
+    /* Lowers data_format->oldest for the whole cluster. */
+    void (*mark_upgraded)(void *arg, enum format from);
     /* Appends one line for each reason why the node cannot serve clients. */
     void (*not_ready)(void *arg, struct buf *why);
     /* Raises the alarms that the node knows about itself: its readiness, disk and configuration. */

@@ -47,6 +47,7 @@ static const struct {
     {api_roles, FORMAT_CAN_ACCOUNTS},
     {api_role_find, FORMAT_CAN_ACCOUNTS},
     {api_role_put, FORMAT_CAN_ACCOUNTS},
+    {api_role_networks_put, FORMAT_CAN_IDENTITIES},
     {api_role_delete, FORMAT_CAN_ACCOUNTS},
     {api_bans, FORMAT_CAN_ACCOUNTS},
     {api_ban, FORMAT_CAN_ACCOUNTS},

@@ -309,10 +309,10 @@ def test_api_respects_tenant_limits(w):
 
     def put(on):
         return retry(lambda: other(api_request(port, "POST", "/retain", OPERATE, b"x", topic=on, **head), (429, "BACK_PRESSURE_REJECTED")))
-    assert [put(t) for t in ("$SYS/kept", "a", "b")] == [(200, "RETAINED"), (200, "RETAINED"), (400, "EXCEED_LIMIT")]
+    assert [put(t) for t in ("$SYS/broker/connection/kept/state", "a", "b")] == [(200, "RETAINED"), (200, "RETAINED"), (400, "EXCEED_LIMIT")]
     assert api_request(port, "DELETE", "/retain", OPERATE, tenant_id="default", expiry_seconds=3600) == (200, '{"removed":0}')
     assert api_request(port, "DELETE", "/retain", OPERATE, tenant_id="default", expiry_seconds=0) == (200, '{"removed":1}')
-    assert api_get(port, "/retain", tenant_id="default", topic_filter="$SYS/kept")["messages"], "it is deleted"
+    assert api_get(port, "/retain", tenant_id="default", topic_filter="$SYS/broker/connection/kept/state")["messages"], "it is deleted"
     assert api_get(port, "/retain", tenant_id="default") == {"messages": []}
     answers = {api_request(port, "POST", "/pub", OPERATE, b"x", topic="t", **head) for _ in range(50)}
     assert (429, "BACK_PRESSURE_REJECTED") in answers, answers

@@ -49,7 +49,7 @@ def test_user_changes_apply_to_connected_clients(w):
     nodes = account_cluster(w)
     for name in ("ann", "ben"):
         checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
-    checked_output(ctl(w, nodes[0], "role", "set", "device", "write up/%c/#\nread down/%c/#\ndeny up/%c/secret"))
+    assert ctl(w, nodes[0], "role", "set", "device", "write up/%c/#\nread down/%c/#\ndeny up/%c/secret")[0] == 0
     checked_output(ctl(w, nodes[0], "user", "rules", "ben", "-", stdin="readwrite #\n"))
     checked_output(ctl(w, nodes[0], "user", "roles", "ann", "device"))
     assert "write up/%c/#, read down/%c/#, deny up/%c/secret" in checked_output(ctl(w, nodes[2], "role"))
@@ -181,7 +181,7 @@ def test_bans_apply_on_all_nodes(w):
     wait_refused(nodes[1], "ben", "x", 0x8A)
     checked_output(ctl(w, nodes[0], "ban", "address", "127.0.0.1", "--for", "2s"))
     retry(lambda: login(nodes[1], "ben", "x"), CHANGE_TIMEOUT)  # it has ended
-    for argv, expected in ((("ban", "address", "10.0.0.0/8"), "must be an IP address"), (("unban", "client", "x"), "there is no such ban")):
+    for argv, expected in ((("ban", "address", "10.0.0.0/33"), "must be an IP address"), (("unban", "client", "x"), "there is no such ban")):
         code, _, err = ctl(w, nodes[0], *argv)
         assert code == 1 and expected in err, err
 

@@ -23,7 +23,7 @@ VALUE = dict(tenant_id="default", topic="roles/set", qos="1", client_type="test"
              store_name="inbox.store", range_id="0" * 16 + "-" + "0" * 16, voters=NOBODY, confirm="may-lose-data",
              balancer_factory_class="ReplicaCntBalancer", backup_id="0" * 16, restore_id="0" * 16,
              founding_id="1" * 16, survivor_id="2" * 16, failures="1", limit="1",
-             user_id="nobody", role_id="none", kind="client", name="nobody", time="0")
+             user_id="nobody", role_id="none", networks="all", kind="client", name="nobody", time="0")
 BODY = {"POST /pub": b"x", "POST /retain": b"x", "PUT /cluster/keyring": b"0" * 64, "PUT /cluster/ca": b"-----BEGIN CMS-----\n", "PUT /service/traffic": b'{"":{"":2}}',
         "DELETE /service/traffic": b'[""]', "PUT /service/group": b'["g"]',
         "PUT /store/balancer/rules": b'{"votersPerRange":1}'}

@@ -18,7 +18,8 @@ from timing import seconds
 
 CHANGED, FIXED_AT_CONNECT = {}, {}
 OWN_TEST = {"NoLWTWhenServerShuttingDown", "QueueGrantRequired", "RefuseConnectWhenUnavailable", "CopyPerSubscription",
-            "SessionBoundToUser", "SessionPerUser"}
+            "SessionBoundToUser", "SessionPerUser", "ClientIdEqualsUser", "ClientIdBeginsWithUser", "ClientIdReplacedByUser",
+            "ClientIdSlashInRules", "PublisherProperties"}
 
 
 def table():

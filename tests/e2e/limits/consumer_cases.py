@@ -205,7 +205,7 @@ def test_consumer_of_two_groups_gets_their_messages_in_turn(w):
 def test_consumers_with_narrow_rights_pass_the_messages_of_others(w):
     n, _ = api_node(w, auth="password")
     checked_output(ctl(w, n, "user", "add", "device", stdin="secret\n"))
-    checked_output(ctl(w, n, "user", "rules", "device", "read +/%c\nwrite #"))
+    assert ctl(w, n, "user", "rules", "device", "read +/%c\nwrite #")[0] == 0
     for kind in KINDS:
         flt, devices = group(w, n, kind, kind[1:] + "/#"), [retry(lambda: login(n, "device", "secret", cid, **PERSISTENT)) for cid in "abcd"]
         assert [c.subscribe((flt, 1)) for c in devices] == [[1]] * 4

@@ -112,6 +112,7 @@ REQUESTS = [
     search("GET /users?contains=nothing"),
     Request("GET /user?user_id=$absent"),
     Request("PUT /role?role_id=role-$i", "read news", scope=Scope.MANY),
+    Request("PUT /role/networks?role_id=role-$i&networks=10.0.0.0/8", scope=Scope.MANY),
     Request("PUT /user?user_id=user-$i&create=true", '{"password": "%s"}' % HASH.replace("$", "$$")),
     Request("PUT /user/rules?user_id=user-$i", "read news"),
     Request("DELETE /user?user_id=user-$i"),

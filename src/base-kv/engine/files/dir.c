@@ -16,6 +16,7 @@
 #include "base/crc.h"
 #include "base/err.h"
 #include "base/mem.h"
+#include "base/usec.h"
 #include "codec/record.h"
 
 #define FORMAT_TEXT "bilrost-data "
@@ -24,8 +25,9 @@
 #define PATH_BYTES 4096u
 
 enum { KIND_NODE = 1 }; /* disk format */
-/* Older versions write NODE at each start, and omit TAG_NEVER_UPGRADED, which they do not know. */
-enum { TAG_NODE = 1, TAG_CLUSTER, TAG_EPOCH, TAG_NEVER_UPGRADED };
+/* TAG_OLDEST_FORMAT counts from FORMAT_UNMARKED. Each version writes NODE at its start, with at most its own
+ * format; the versions before that tag omit it. */
+enum { TAG_NODE = 1, TAG_CLUSTER, TAG_EPOCH, TAG_OLDEST_FORMAT };
 
 struct engine_dir {
     char *path;
@@ -37,7 +39,7 @@ struct engine_dir {
     unsigned format;
     pthread_mutex_t mutex; /* for FORMAT and NODE, and the next two fields */
     unsigned raised_format;
-    bool is_upgraded;
+    unsigned formats_since; /* that the oldest version on these data did not know */
     uint64_t reserve_bytes;
     uint64_t released_bytes; /* of the reserve, for this start on a full disk */
 };
@@ -101,7 +103,7 @@ static int read_node(struct engine_dir *d, struct buf *why)
     codec_record_head(&c, &kind, &version);
     is_valid = is_valid && !c.bad && kind == KIND_NODE;
     str_free(&d->cluster);
-    d->is_upgraded = true;
+    d->formats_since = FORMAT_NEWEST - FORMAT_UNMARKED;
     for (struct codec_field f; is_valid && codec_record_next(&c, &f);) {
         if (f.tag == TAG_NODE && f.is_bytes)
             (void)uuid_of_bytes(f.bytes, &d->node);
@@ -109,8 +111,8 @@ static int read_node(struct engine_dir *d, struct buf *why)
             d->cluster = str_dup(f.bytes);
         else if (f.tag == TAG_EPOCH && !f.is_bytes)
             d->epoch = f.u64;
-        else if (f.tag == TAG_NEVER_UPGRADED)
-            d->is_upgraded = false;
+        else if (f.tag == TAG_OLDEST_FORMAT && !f.is_bytes)
+            d->formats_since = (unsigned)usec_until(f.u64, FORMAT_NEWEST - FORMAT_UNMARKED);
     }
     if (!is_valid || c.bad || uuid_is_zero(&d->node)) {
         explain(why, d->path, "the file NODE is damaged" DAMAGED_HINT);
@@ -128,8 +130,8 @@ static int write_node(struct engine_dir *d)
     if (d->cluster.n > 0)
         codec_record_bytes(&rec, TAG_CLUSTER, d->cluster.view);
     codec_record_u64(&rec, TAG_EPOCH, d->epoch);
-    if (!d->is_upgraded)
-        codec_record_u64(&rec, TAG_NEVER_UPGRADED, 1);
+    if (engine_dir_oldest_format(d) > FORMAT_UNMARKED)
+        codec_record_u64(&rec, TAG_OLDEST_FORMAT, engine_dir_oldest_format(d) - FORMAT_UNMARKED);
     buf_put_u32(&b, crc_update(0, rec.p, rec.n));
     buf_put_str(&b, buf_str(&rec));
     int r = engine_fs_replace(d->fs, d->path, "NODE", buf_str(&b));
@@ -415,15 +417,15 @@ int engine_dir_format_raise(struct engine_dir *d, unsigned format)
     return err_trace(r);
 }
 
-bool engine_dir_is_upgraded(const struct engine_dir *d)
+enum format engine_dir_oldest_format(const struct engine_dir *d)
 {
-    return d->is_upgraded;
+    return FORMAT_NEWEST - d->formats_since;
 }
 
-int engine_dir_mark_upgraded(struct engine_dir *d)
+int engine_dir_mark_upgraded(struct engine_dir *d, enum format from)
 {
     pthread_mutex_lock(&d->mutex);
-    d->is_upgraded = true;
+    d->formats_since = FORMAT_NEWEST - from;
     int r = write_node(d);
     pthread_mutex_unlock(&d->mutex);
     return err_trace(r);

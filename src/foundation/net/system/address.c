@@ -165,3 +165,34 @@ bool net_cidr_contains(const struct net_cidr *r, const struct net_address *a)
         return false;
     return rest_bits == 0 || ((base[whole_bytes] ^ address[whole_bytes]) >> (8 - rest_bits)) == 0;
 }
+
+size_t net_cidr_format(const struct net_cidr *r, char out[NET_ADDRESS_TEXT])
+{
+    if (r->base.sa.sa_family == AF_UNIX)
+        return net_address_format_host(&r->base, out);
+
+    struct in6_addr first;
+    to_v6_bytes(&r->base, first.s6_addr);
+    for (unsigned bit = r->bits; bit < 128; bit++)
+        first.s6_addr[bit / 8] &= (uint8_t) ~(0x80u >> bit % 8);
+
+    bool is_v4 = IN6_IS_ADDR_V4MAPPED(&first);
+    if (is_v4)
+        must(inet_ntop(AF_INET, &first.s6_addr[12], out, NET_ADDRESS_TEXT) != NULL);
+    else
+        must(inet_ntop(AF_INET6, &first, out, NET_ADDRESS_TEXT) != NULL);
+
+    size_t n = strlen(out);
+    if (r->bits < 128)
+        n += (size_t)snprintf(out + n, NET_ADDRESS_TEXT - n, "/%u", is_v4 ? r->bits - 96 : r->bits);
+    return n;
+}
+
+bool net_cidr_list_contains(struct str list, const struct net_address *a)
+{
+    struct net_cidr range;
+    for (struct str one; list.n > 0 && str_next(&list, ',', &one);)
+        if (net_cidr_parse(one, &range) == 0 && net_cidr_contains(&range, a))
+            return true;
+    return false;
+}

@@ -5,6 +5,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/admin/clients_priv.h"
 
+#include "auth/account.h"
 #include "base/mem.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/client/dispatch_priv.h"
@@ -15,6 +16,7 @@
 #include "broker/deliver/member_priv.h"
 #include "broker/names.h"
 #include "dist/index.h"
+#include "stores/accounts.h"
 
 #define STEP_MAX 512      /* connections per turn */
 #define DISCONNECT_MAX 64 /* ended connections per turn */
@@ -370,13 +372,24 @@ bool broker_client_may_read(struct broker *b, struct str tenant, struct str user
 {
     const struct broker_tenant *t = broker_tenant_find(b, tenant);
     const struct auth_files *files = b->loop[0].auth_files;
-    const struct auth_acl *acl = files ? auth_acl_find(files, tenant) : NULL;
-    if (t)
-        client = broker_names_sent_client(t, /*loop=*/0, user, client);
-    enum auth_acl_verdict v =
-        acl ? auth_acl_check(acl, user, client, AUTH_ACL_READ, topic) : AUTH_ACL_YES;
-    return v == AUTH_ACL_YES ||
-           (v == AUTH_ACL_ERROR && t && t->loop[0].settings->value.bypass_perm_check_error != 0);
+    if (!t)
+        return true;
+
+    struct auth_account account = {0};
+    bool is_known = auth_account_read(stores_accounts(b->stores), user, &account);
+    const struct auth_acl *acl = is_known ? account.acl : NULL;
+    if (!acl && files)
+        acl = auth_acl_find(files, tenant);
+
+    const struct session_settings *s = &t->loop[0].settings->value;
+    struct auth_acl_query q = {.user = user,
+                               .client_id = broker_names_sent_client(t, /*loop=*/0, user, client),
+                               .topic = topic,
+                               .action = AUTH_ACL_READ,
+                               .permits_slash = s->client_id_slash_in_rules != 0};
+    enum auth_acl_verdict v = acl ? auth_acl_decide(acl, &q) : AUTH_ACL_YES;
+    auth_account_deinit(&account);
+    return v == AUTH_ACL_YES || (v == AUTH_ACL_ERROR && s->bypass_perm_check_error != 0);
 }
 
 uint64_t broker_group_member_count(struct broker *b, struct str tenant,

@@ -1,7 +1,8 @@
 /* Users of the cluster: their rules, and changes while they are connected.
  *
- * 1. A client that is connected when its user is removed or disabled, or gets another password or
- *    tenant, is disconnected. So is a client whose tenant is removed, or the last role of its token.
+ * 1. A client that auth/standing.h no longer admits is disconnected, and loses its will. So does a client
+ *    whose certificate is revoked, or whose token has no role left. One whose tenant is removed, or whose
+ *    user gets another tenant, keeps its will.
  * 2. After a change of rules, each message for an ordinary subscription is checked again. A client
  *    with a shared subscription that is no longer allowed is disconnected, as a message that the
  *    chosen member may not read would be lost to all members. A persistent session stays, and
@@ -14,9 +15,8 @@
 
 #include "auth/account.h"
 #include "auth/auth.h"
-#include "auth/ban.h"
 #include "auth/http_login.h"
-#include "base/hash.h"
+#include "auth/standing.h"
 #include "base/mem.h"
 #include "broker/admit/access_priv.h"
 #include "broker/admit/join_priv.h"
@@ -24,7 +24,7 @@
 #include "broker/admit/rehash_priv.h"
 #include "broker/admit/user_conns_priv.h"
 #include "broker/names.h"
-#include "crypto/successor.h"
+#include "broker/report/report_priv.h"
 #include "stores/accounts.h"
 
 static const struct accounts_index *accounts_of(const struct broker_conn *c)
@@ -32,46 +32,59 @@ static const struct accounts_index *accounts_of(const struct broker_conn *c)
     return stores_accounts(c->loop->broker->stores);
 }
 
-/* The expiry time is compared here too, as the record is removed some time later. */
-static bool ban_is_active(struct broker_conn *c, enum auth_ban ban, struct str subject)
+bool broker_ban_applies(struct broker_conn *c, struct str client_id, struct str user)
 {
-    struct buf *name = &c->loop->scratch;
-    name->n = 0;
-    auth_ban_record_name_put(name, ban, c->tenant->name.view, subject);
-    const struct accounts_record *r =
-        accounts_index_find(accounts_of(c), ACCOUNTS_BAN, buf_str(name));
-    return r && (r->until_ms == 0 || r->until_ms > net_loop_time(c->loop->net) / USEC_MSEC);
-}
+    if (accounts_index_count(accounts_of(c), ACCOUNTS_BAN) == 0)
+        return false;
 
-/* With SessionPerUser, a ban of CLIENT is for all users, and one of USER/CLIENT for one. */
-static bool client_is_banned(struct broker_conn *c, struct str client_id, struct str user)
-{
     struct buf session = {0};
-    broker_names_put_session_prefix(c->tenant, c->loop->index, user, client_id, &session);
-    bool has_prefix = session.n > 0;
-    buf_put_str(&session, client_id);
+    if (client_id.n > 0)
+        broker_names_put_session_prefix(c->tenant, c->loop->index, user, client_id, &session);
+    if (session.n > 0)
+        buf_put_str(&session, client_id);
 
-    bool is_banned = ban_is_active(c, AUTH_BAN_CLIENT, client_id) ||
-                     (has_prefix && ban_is_active(c, AUTH_BAN_CLIENT, buf_str(&session)));
+    struct auth_subject who = {.user = user,
+                               .tenant = c->tenant->name.view,
+                               .client_id = client_id,
+                               .session = buf_str(&session),
+                               .address = net_stream_peer(c->stream)};
+    bool is_banned =
+        auth_standing_is_banned(accounts_of(c), &who, net_loop_time(c->loop->net) / USEC_MSEC);
     buf_deinit(&session);
     return is_banned;
 }
 
-bool broker_ban_applies(struct broker_conn *c, struct str client_id, struct str user)
+/* a: the user of c in the cluster, or NULL. */
+static enum auth_standing standing_of(const struct broker_conn *c, const struct auth_account *a)
 {
-    char host[NET_ADDRESS_TEXT];
-    if (accounts_index_count(accounts_of(c), ACCOUNTS_BAN) == 0)
-        return false;
-    (void)net_address_format_host(net_stream_peer(c->stream), host);
-    return ban_is_active(c, AUTH_BAN_ADDRESS, str_of(host)) ||
-           (client_id.n > 0 && client_is_banned(c, client_id, user)) ||
-           (user.n > 0 && ban_is_active(c, AUTH_BAN_USER, user));
+    const struct broker_conn_account *login = c->admit.account;
+    struct auth_subject who = {.address = net_stream_peer(c->stream),
+                               .roles = login->roles,
+                               .was_user = login->is_user,
+                               .password_digest = login->password_digest};
+    return auth_standing_of_account(&who, a);
 }
 
-static uint64_t password_digest(const struct auth_account *a)
+/* Makes c a client of this user of the cluster. It takes the rules of the user unless its login has brought some. */
+static void user_adopt(struct broker_conn *c, struct auth_account *a)
 {
-    char scratch[CRYPTO_SUCCESSOR_ID_MAX];
-    return hash_str(crypto_hash_identity(buf_str(&a->hash), scratch), 0);
+    struct broker_conn_account *login = c->admit.account;
+    if (!login->is_user) {
+        login->is_user = true;
+        login->has_rules = c->admit.acl == NULL;
+        login->password_digest = auth_account_password_digest(a);
+    }
+
+    login->version = a->version;
+    login->roles_version = a->roles_version;
+    if (!login->has_rules)
+        return;
+
+    auth_acl_free(c->admit.acl);
+    c->admit.acl = a->acl;
+    a->acl = NULL;
+    a->version = 0; /* a cached account has lost its rules: do not reuse it */
+    c->admit.acl_version = c->loop->acl_version - 1; /* forces a check of the subscriptions */
 }
 
 static const char *unknown_tenant_text(struct broker_conn *c, struct str tenant)
@@ -112,26 +125,9 @@ static bool token_roles_apply(struct broker_conn *c)
     return true;
 }
 
-/* Returns false if the token gives no rights. Even without topics, its client could take a session
- * over, and drop the messages in it. */
-static bool token_roles_take(struct broker_conn *c, struct auth_request *auth)
-{
-    if (!c->admit.account)
-        c->admit.account = mem_new(sizeof *c->admit.account);
-    c->admit.account->roles = auth->out_roles;
-    auth->out_roles = NULL;
-    return token_roles_apply(c);
-}
-
-static bool token_roles_refresh(struct broker_conn *c)
-{
-    struct auth_token_roles *roles = c->admit.account->roles;
-    return !roles || !auth_token_roles_check_changed(accounts_of(c), roles) || token_roles_apply(c);
-}
-
-/* The operators of the token's tenant must see why their client is refused. */
-static uint8_t refuse_token_without_rights(struct broker_conn *c, struct auth_request *auth,
-                                           struct str user_tenant)
+/* The operators of its tenant must see why their client is refused. */
+static uint8_t refuse(struct broker_conn *c, struct auth_request *auth, struct str user_tenant,
+                      const char *why)
 {
     struct str name;
     struct broker_tenant *t =
@@ -140,9 +136,36 @@ static uint8_t refuse_token_without_rights(struct broker_conn *c, struct auth_re
         c->tenant = t;
         c->is_tenant_known = true;
     }
-    auth->out_why =
-        "the token names no role of the cluster that allows a topic, and has no such rule";
+    auth->out_why = why;
     return CODEC_MQTT_RC_NOT_AUTHORIZED;
+}
+
+/* Returns why a client with a user name is refused, or NULL. a: its user in the cluster, or NULL. */
+static const char *user_apply(struct broker_conn *c, struct auth_request *auth,
+                              struct auth_account *a)
+{
+    /* Also a user of a token or certificate may be created in the cluster later, to be disabled. */
+    struct broker_conn_account login = {.roles = auth->out_roles,
+                                        .is_of_file = !a && auth->out_login.id != 0,
+                                        .has_fixed_tenant = auth->out_tenant.n > 0};
+    c->admit.account = mem_dup(&login, sizeof login);
+    auth->out_roles = NULL;
+    broker_user_conns_add(c);
+    if (a)
+        broker_rehash_offer(c->loop, auth);
+
+    /* Even without topics, the client could take a session over, and drop the messages in it. */
+    if (login.roles && !token_roles_apply(c))
+        return "the token names no role of the cluster that allows a topic, and has no such rule";
+    if (a && a->is_console_only && !c->admit.acl)
+        return "the user is for the web console only: give it roles or rules";
+
+    enum auth_standing standing = standing_of(c, a);
+    if (standing != AUTH_ADMITTED)
+        return auth_standing_text(standing);
+    if (a)
+        user_adopt(c, a);
+    return NULL;
 }
 
 /* Runs once after a successful login. Remembers the versions of the records, so that
@@ -155,66 +178,83 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
     if (auth->out_uses_http_access)
         broker_access_begin(c, auth_http_login_answer(auth->http));
     c->admit.bans_version = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
-    if (is_known) {
-        struct broker_conn_account account = {.version = a->version,
-                                              .roles_version = a->roles_version,
-                                              .password_digest = password_digest(a),
-                                              .is_user = true,
-                                              .has_fixed_tenant = auth->out_tenant.n > 0};
-        c->admit.account = mem_dup(&account, sizeof(account));
-        broker_user_conns_add(c);
-        broker_rehash_offer(c->loop, auth);
-    }
-    if (auth->out_roles && !token_roles_take(c, auth))
-        return refuse_token_without_rights(c, auth, buf_str(&a->tenant));
-    c->admit.acl_version = c->loop->acl_version;
 
-    if (a->is_console_only && !c->admit.acl) {
-        auth->out_why = "the user is for the web console only: give it roles or rules";
-        return CODEC_MQTT_RC_NOT_AUTHORIZED;
-    }
-    if (is_known && !c->admit.acl) { /* the login brought no rules */
-        c->admit.acl = a->acl;
-        a->acl = NULL;
-        a->version = 0; /* the cached account has lost its rules: do not reuse it */
-        c->admit.account->has_rules = true;
-    }
-    return a->is_disabled ? CODEC_MQTT_RC_NOT_AUTHORIZED
-                          : tenant_join(c, auth, buf_str(&a->tenant));
+    bool has_name = c->user.n > 0 || auth->out_roles;
+    const char *refusal = has_name ? user_apply(c, auth, is_known ? a : NULL) : NULL;
+    c->admit.acl_version = c->loop->acl_version;
+    if (refusal)
+        return refuse(c, auth, buf_str(&a->tenant), refusal);
+    return tenant_join(c, auth, buf_str(&a->tenant));
 }
 
-/* Applies changes of the user record and of the roles to c. Returns false if the user may not stay
- * connected. */
-static bool user_refresh(struct broker_conn *c)
+/* ---- changes while the client is connected ---- */
+
+static void admission_end(struct broker_conn *c, const char *why, bool is_banned)
+{
+    const struct codec_msg *will = session_will(c->session);
+    if (will) {
+        broker_report_topic(c, EVENT_PUB_ACTION_DISALLOW, will->topic, "the will is dropped");
+        session_will_drop(c->session);
+    }
+
+    struct session_event ev = {.type = SESSION_EV_KICK};
+    ev.kick.cause =
+        is_banned ? SESSION_END_UNAUTHENTICATED_CLIENT : SESSION_END_NOT_AUTHORIZED_CLIENT;
+    ev.kick.reason = is_banned ? CODEC_MQTT_RC_ADMINISTRATIVE_ACTION : CODEC_MQTT_RC_NOT_AUTHORIZED;
+    ev.kick.reason_string = str_of(codec_mqtt_reason_text(ev.kick.reason));
+    ev.kick.why = why;
+    broker_conn_step(c, &ev);
+}
+
+static bool is_user_unchanged(const struct broker_conn *c)
 {
     const struct accounts_index *index = accounts_of(c);
+    const struct broker_conn_account *login = c->admit.account;
     const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_USER, c->user.view);
-    if (r && r->version == c->admit.account->version &&
-        accounts_index_version(index, ACCOUNTS_ROLE) == c->admit.account->roles_version)
-        return true;
-    struct auth_account a = {0};
-    struct str name;
-    if (!auth_account_read(index, c->user.view, &a))
-        return false;
-    bool may_stay = !a.is_disabled && !(a.is_console_only && c->admit.account->has_rules) &&
-                    password_digest(&a) == c->admit.account->password_digest &&
-                    (c->admit.account->has_fixed_tenant ||
-                     broker_join_find_tenant(c, STR(""), buf_str(&a.tenant), &name) == c->tenant);
-    c->admit.account->version = a.version;
-    c->admit.account->roles_version = a.roles_version;
-    if (c->admit.account->has_rules) {
-        auth_acl_free(c->admit.acl);
-        c->admit.acl = a.acl;
-        a.acl = NULL;
-        c->admit.acl_version = c->loop->acl_version - 1; /* forces a check of the subscriptions */
-    }
-    auth_account_deinit(&a);
-    return may_stay;
+    if (!r)
+        return !login->is_user;
+    return r->version == login->version &&
+           accounts_index_version(index, ACCOUNTS_ROLE) == login->roles_version;
 }
 
-static bool account_refresh(struct broker_conn *c)
+/* Applies changes of the user and of the roles to c. Returns why it may not stay, or NULL. */
+static const char *user_refresh(struct broker_conn *c, bool *out_has_moved)
 {
-    return (!c->admit.account->is_user || user_refresh(c)) && token_roles_refresh(c);
+    struct broker_conn_account *login = c->admit.account;
+    bool have_roles_changed =
+        login->roles && auth_token_roles_check_changed(accounts_of(c), login->roles);
+    if (have_roles_changed && !token_roles_apply(c))
+        return "no role of its token allows a topic any more";
+    if (!have_roles_changed && is_user_unchanged(c))
+        return NULL;
+
+    struct auth_account a = {0};
+    bool is_known = auth_account_read(accounts_of(c), c->user.view, &a);
+    enum auth_standing standing = standing_of(c, is_known ? &a : NULL);
+    const char *refusal = standing == AUTH_ADMITTED ? NULL : auth_standing_text(standing);
+    if (is_known && !refusal) {
+        struct str name;
+        user_adopt(c, &a);
+        if (a.is_console_only && login->has_rules)
+            refusal = "its user is for the web console only";
+        *out_has_moved =
+            !login->has_fixed_tenant &&
+            broker_join_find_tenant(c, STR(""), buf_str(&a.tenant), &name) != c->tenant;
+    }
+    auth_account_deinit(&a);
+    return refusal;
+}
+
+/* The node has read its files again. Returns why c may not stay, or NULL. */
+static const char *files_check(const struct broker_conn *c)
+{
+    const struct broker_conn_account *login = c->admit.account;
+    if (net_stream_is_revoked(c->stream))
+        return "its certificate is revoked";
+    if (login && login->is_of_file && !login->is_user &&
+        auth_lacks_user(c->loop->auth_files, c->user.view))
+        return auth_standing_text(AUTH_REMOVED);
+    return NULL;
 }
 
 bool broker_account_update(struct broker_conn *c)
@@ -222,27 +262,34 @@ bool broker_account_update(struct broker_conn *c)
     enum session_state st = session_state_get(c->session);
     if (!c->stream || (st != SESSION_ST_ATTACH && st != SESSION_ST_OPEN))
         return false;
+
     uint64_t bans = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
     if (bans != c->admit.bans_version &&
         broker_ban_applies(c, session_sent_client_id(c->session), c->user.view)) {
-        broker_conn_kick(c, SESSION_END_UNAUTHENTICATED_CLIENT,
-                         CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
+        admission_end(c, auth_standing_text(AUTH_BANNED), /*is_banned=*/true);
         return false;
     }
     c->admit.bans_version = bans;
-    if (broker_tenant_is_removed(c->tenant) || (c->admit.account && !account_refresh(c))) {
+
+    bool has_moved = false;
+    const char *refusal = c->admit.account ? user_refresh(c, &has_moved) : NULL;
+    bool have_rules_changed = c->admit.acl_version != c->loop->acl_version;
+    if (!refusal && have_rules_changed)
+        refusal = files_check(c);
+    if (refusal) {
+        admission_end(c, refusal, /*is_banned=*/false);
+        return false;
+    }
+    if (has_moved || broker_tenant_is_removed(c->tenant)) {
         broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
         return false;
     }
-    if (c->admit.acl_version == c->loop->acl_version)
-        return false;
-    c->admit.acl_version = c->loop->acl_version;
-    if (net_stream_is_revoked(c->stream)) { /* the node has read a new revocation list */
-        broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
-        return false;
+
+    if (have_rules_changed) {
+        c->admit.acl_version = c->loop->acl_version;
+        c->admit.allowed_topic_hash = 0;
     }
-    c->admit.allowed_topic_hash = 0;
-    return true;
+    return have_rules_changed;
 }
 
 void broker_account_set_rules(struct broker_conn *c, struct auth_request *auth)

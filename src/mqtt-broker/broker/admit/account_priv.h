@@ -13,7 +13,7 @@ must_use uint8_t broker_account_apply(struct broker_conn *c, struct auth_request
  * checked. */
 bool broker_ban_applies(struct broker_conn *c, struct str client_id, struct str user);
 
-/* Disconnects c if it is now banned, its user has changed or its certificate is revoked. Returns true
+/* Disconnects c if it is now banned, its user is no longer admitted or its certificate is revoked. Returns true
  * if it stays and its access rules have changed. */
 must_use bool broker_account_update(struct broker_conn *c);
 

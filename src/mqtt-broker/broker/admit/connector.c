@@ -24,7 +24,7 @@ static bool is_local_user(const struct broker *b, struct str name, struct str us
 }
 
 /* In the client identifier, a dot and more may follow the name of the connector, which may have dots too. */
-static bool is_login_of_connector(const struct broker *b, struct str id, struct str user)
+bool broker_connector_is_login(const struct broker *b, struct str id, struct str user)
 {
     struct str prefix = STR(DEFINITION_CONNECTOR_CLIENT);
     if (!str_has_prefix(id, prefix))
@@ -43,14 +43,14 @@ const struct auth_chain *broker_connector_login_chain(const struct broker_conn *
 {
     static const struct auth_chain password = {.methods = AUTH_PASSWORD};
     if (c->listener->auth.methods == AUTH_ANONYMOUS && login->user.n > 0 &&
-        is_login_of_connector(c->loop->broker, login->client_id, login->user))
+        broker_connector_is_login(c->loop->broker, login->client_id, login->user))
         return &password;
     return &c->listener->auth;
 }
 
 bool broker_connector_is_its_user(const struct broker_conn *c)
 {
-    return is_login_of_connector(c->loop->broker, session_client_id(c->session), c->user.view);
+    return broker_connector_is_login(c->loop->broker, session_client_id(c->session), c->user.view);
 }
 
 bool broker_connector_has_client_id(const struct broker_conn *c)

@@ -14,3 +14,6 @@ bool broker_connector_has_client_id(const struct broker_conn *c);
 bool broker_connector_is_its_user(const struct broker_conn *c);
 /* A service that knows no revisions reports to this node. */
 bool broker_connector_may_be_older(const struct broker_loop *l);
+
+/* Tells whether this is an identifier of a connector, and the localUser in its definition. */
+bool broker_connector_is_login(const struct broker *b, struct str id, struct str user);

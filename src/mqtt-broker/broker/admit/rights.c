@@ -7,6 +7,12 @@
 #include "broker/admit/access_priv.h"
 #include "broker/report/report_priv.h"
 
+bool broker_topic_is_reserved(struct str topic)
+{
+    return str_has_prefix(topic, STR("$SYS/")) &&
+           !str_has_prefix(topic, STR("$SYS/broker/connection/"));
+}
+
 /* Rules of the login or the user come before those of the files. */
 const struct auth_acl *broker_rights_acl(const struct broker_conn *c)
 {
@@ -78,8 +84,7 @@ bool broker_rights_may_publish(const struct broker_conn *c, const struct codec_m
 {
     struct str topic = msg->topic;
     const struct auth_acl *acl = broker_rights_acl(c);
-    if (str_has_prefix(topic, STR("$SYS/")) &&
-        !str_has_prefix(topic, STR("$SYS/broker/connection/")))
+    if (broker_topic_is_reserved(topic))
         return false;
     if (unlikely(c->admit.access))
         return broker_access_may_publish(c, msg);
@@ -109,11 +114,11 @@ enum auth_acl_cover broker_rights_acl_covers(const struct broker_conn *c,
                                              uint8_t qos)
 {
     struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_READ, filter, qos);
-    enum auth_acl_cover cover = auth_acl_coverage(acl, &q).cover;
-    if (cover == AUTH_ACL_NONE && auth_acl_decide(acl, &q) == AUTH_ACL_ERROR &&
+    struct auth_acl_coverage found = auth_acl_coverage(acl, &q);
+    if (found.cover == AUTH_ACL_NONE && auth_acl_decide(acl, &q) == AUTH_ACL_ERROR &&
         acl_error_allows(c, filter))
-        return AUTH_ACL_ALL;
-    return cover;
+        return found.has_deny ? AUTH_ACL_SOME : AUTH_ACL_ALL;
+    return found.cover;
 }
 
 /* The hash of the last allowed topic saves the check for the next publish. */
@@ -133,4 +138,9 @@ bool broker_rights_admit_publish(struct broker_conn *c, const struct codec_msg *
     }
     c->admit.allowed_topic_hash = hash;
     return true;
+}
+
+void broker_rights_forget_allowed_topic(struct broker_conn *c)
+{
+    c->admit.allowed_topic_hash = 0;
 }

@@ -9,13 +9,13 @@
  * allowed. */
 bool broker_rights_may_read(const struct broker_conn *c, struct str topic);
 
-/* Tells whether c may publish this message. Without access rules every topic but $SYS is allowed,
- * as $SYS belongs to the broker (MQTT 4.7.2). Below $SYS/broker/connection/ bridges of other
- * brokers report whether they are connected. */
+/* Tells whether c may publish this message. Without access rules every topic is allowed that is not reserved. */
 bool broker_rights_may_publish(const struct broker_conn *c, const struct codec_msg *msg);
 
 /* The same for a PUBLISH; reports a refusal. */
 bool broker_rights_admit_publish(struct broker_conn *c, const struct codec_msg *msg);
+/* Call it when a setting has changed what the rules mean. */
+void broker_rights_forget_allowed_topic(struct broker_conn *c);
 
 /* The part of the topics of a subscription that c may read. */
 enum auth_acl_cover broker_rights_covers(const struct broker_conn *c, struct str filter,
@@ -34,8 +34,13 @@ static inline struct auth_acl_query broker_rights_acl_query(const struct broker_
                                                             enum auth_acl_action action,
                                                             struct str topic, uint8_t qos)
 {
-    return (struct auth_acl_query){
-        c->user.view, session_sent_client_id(c->session), topic, action, qos, false};
+    return (struct auth_acl_query){.user = c->user.view,
+                                   .client_id = session_sent_client_id(c->session),
+                                   .topic = topic,
+                                   .action = action,
+                                   .qos = qos,
+                                   .permits_slash =
+                                       c->settings->value.client_id_slash_in_rules != 0};
 }
 
 /* Applies these rules of the tenant. Returns the value of ByPassPermCheckError where the rules

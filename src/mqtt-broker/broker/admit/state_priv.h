@@ -16,6 +16,7 @@ struct broker_conn_account {
     struct list same_user;
     uint64_t user_hash;
     bool is_user;          /* of the cluster */
+    bool is_of_file;       /* the password file has admitted it */
     bool has_rules;        /* broker_admit_conn.acl has its rules */
     bool has_fixed_tenant; /* the login named the tenant, so that of the user does not count */
 };
@@ -25,7 +26,7 @@ struct broker_admit_conn {
     struct broker_access *access; /* answers of a service; NULL: the access rules decide */
     uint64_t allowed_topic_hash;  /* of the last topic that the rules allowed for publishing */
     uint64_t bans_version;        /* when the bans were last checked */
-    struct broker_conn_account *account; /* NULL: neither a user of the cluster nor roles */
+    struct broker_conn_account *account; /* NULL: anonymous */
     uint32_t acl_version;                /* of the loop, when the subscriptions were last checked */
     uint8_t exceeded;        /* enum broker_limit: the one that refuses this connection */
     bool is_in_large_packet; /* it counts in large_packet_count of its tenant */
@@ -36,6 +37,7 @@ struct broker_admit_loop {
     struct map users;   /* user_conns.c */
     struct list rehashes;
     size_t rehash_bytes;
+    usec_t slip_quiet_until, slash_quiet_until; /* no such warning before (advice.c) */
 };
 
 /* Of shortage.c. Loop 0 writes it, and all loops use the atomic fields. */

@@ -20,6 +20,7 @@
 #include "broker/admit/connector_priv.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/admit/rights_priv.h"
+#include "broker/admit/will_rights_priv.h"
 #include "broker/client/intake_priv.h"
 #include "broker/client/login_priv.h"
 #include "broker/client/settings_update_priv.h"
@@ -264,8 +265,7 @@ static void refuse_for_service_failure(struct broker_conn *c, const char *why)
     broker_login_refuse(c, SESSION_END_AUTH_ERROR, CODEC_MQTT_RC_SERVER_UNAVAILABLE);
 }
 
-/* Drops a will that the client may not publish. A stored will is published even if the rules change
- * later. Returns false if the service has not answered. */
+/* Drops a will that the client may not publish. Returns false if the service has not answered. */
 static bool will_authorize(struct broker_conn *c)
 {
     struct session_attach *a = &c->client.connecting->attach;
@@ -317,7 +317,9 @@ static void inbox_attach(struct broker_conn *c)
     }
     char address[NET_ADDRESS_TEXT];
     (void)net_address_format(net_stream_peer(c->stream), address);
-    struct buf presence = {0};
+    struct buf presence = {0}, will_login = {0};
+    if (a->will)
+        broker_will_rights_put(c, a->will, &will_login);
     if (broker_presence_is_on(c))
         broker_presence_put(c, a, str_of(address), &presence);
     struct stores_attach at = {
@@ -335,11 +337,13 @@ static void inbox_attach(struct broker_conn *c)
         .ignores_binding = broker_binding_is_on(c) && broker_connector_is_its_user(c),
         .address = str_of(address),
         .will = a->will,
+        .will_login = buf_str(&will_login),
         .will_delay_sec = a->will_delay_sec,
         .presence = buf_str(&presence),
     };
     stores_attach(c->loop->stores, &at, connect_attached, c);
     buf_deinit(&presence);
+    buf_deinit(&will_login);
 }
 
 static void on_subscriptions_checked(struct broker_conn *c, enum outcome outcome,

@@ -5,6 +5,8 @@
 
 #include "base/mem.h"
 #include "broker/admit/account_priv.h"
+#include "broker/admit/advice_priv.h"
+#include "broker/admit/client_id_priv.h"
 #include "broker/admit/connector_priv.h"
 #include "broker/admit/join_priv.h"
 #include "broker/admit/limit_priv.h"
@@ -46,25 +48,48 @@ void broker_login_refuse(struct broker_conn *c, enum session_end_cause cause, ui
 
 /* Appends the Response Information of the settings with client identifier and user name filled
  * in. Stops when the text is too long for a property; CONNACK then omits it. */
-static void response_info_put(const struct broker_conn *c, struct buf *out)
+static void response_info_put(const struct broker_conn *c, struct str id, struct buf *out)
 {
-    struct str rest = c->settings->response_info.view,
-               id = c->client.connecting->connect->client_id;
+    struct str rest = c->settings->response_info.view;
     for (; rest.n && out->n <= UINT16_MAX; rest = str_view(rest.p + 1, rest.n - 1)) {
         bool is_id = str_has_prefix(rest, STR("%c")), is_user = str_has_prefix(rest, STR("%u"));
         if (!is_id && !is_user) {
             buf_put_u8(out, (uint8_t)rest.p[0]);
             continue;
         }
-        buf_put_str(out, is_user ? c->user.view
-                         : id.n  ? id
-                                 : str_of(c->client.connecting->assigned_id));
+        buf_put_str(out, is_user ? c->user.view : id);
         rest = str_view(rest.p + 1, rest.n - 1);
     }
 }
 
-/* The client is authenticated. Stores its user name and access rules, and passes the settings of
- * its tenant to the session. */
+/* Passes the settings of its tenant to the session. tied_id: in place of the identifier in CONNECT, or empty. */
+static void session_notify_authenticated(struct broker_conn *c, struct str tied_id)
+{
+    const struct broker_connect_state *state = c->client.connecting;
+    struct str id = tied_id.n > 0 ? tied_id : state->connect->client_id;
+    if (id.n == 0)
+        id = str_of(state->assigned_id);
+    broker_advice_on_login(c, id);
+
+    struct session_event ev = {.type = SESSION_EV_AUTHENTICATED};
+    ev.authenticated.settings = &c->settings->value;
+    ev.authenticated.assigned_client_id = id;
+    ev.authenticated.replaces_client_id = tied_id.n > 0;
+    ev.authenticated.auth_data = buf_str(&state->auth.out_data);
+    struct buf ack_property = {0}, info = {0}, prefix = {0};
+    broker_names_put_session_prefix(c->tenant, c->loop->index, c->user.view, id, &prefix);
+    ev.authenticated.client_prefix = buf_str(&prefix);
+    broker_durability_property_put(c->loop->broker, &c->settings->value, &ack_property);
+    ev.authenticated.ack_user_props = buf_str(&ack_property);
+    response_info_put(c, id, &info);
+    ev.authenticated.response_info = buf_str(&info);
+    broker_conn_step(c, &ev);
+    buf_deinit(&ack_property);
+    buf_deinit(&info);
+    buf_deinit(&prefix);
+}
+
+/* The client is authenticated. Stores its user name, and gives it its tenant, rules and identifier. */
 static void login_accept(struct broker_conn *c)
 {
     struct broker_connect_state *state = c->client.connecting;
@@ -86,22 +111,19 @@ static void login_accept(struct broker_conn *c)
     }
     broker_settings_unref(c->settings);
     c->settings = broker_settings_ref(c->tenant->loop[c->loop->index].settings);
-    struct session_event ev = {.type = SESSION_EV_AUTHENTICATED};
-    ev.authenticated.settings = &c->settings->value;
-    ev.authenticated.assigned_client_id = str_of(state->assigned_id);
-    ev.authenticated.auth_data = buf_str(&state->auth.out_data);
-    struct buf ack_property = {0}, info = {0}, prefix = {0};
-    broker_names_put_session_prefix(c->tenant, c->loop->index, c->user.view,
-                                    state->connect->client_id, &prefix);
-    ev.authenticated.client_prefix = buf_str(&prefix);
-    broker_durability_property_put(c->loop->broker, &c->settings->value, &ack_property);
-    ev.authenticated.ack_user_props = buf_str(&ack_property);
-    response_info_put(c, &info);
-    ev.authenticated.response_info = buf_str(&info);
-    broker_conn_step(c, &ev);
-    buf_deinit(&ack_property);
-    buf_deinit(&info);
-    buf_deinit(&prefix);
+
+    struct buf tied_id = {0};
+    reason = broker_client_id_tie(c, state->connect->client_id, str_of(state->assigned_id),
+                                  &tied_id, &state->auth.out_why);
+    if (reason == CODEC_MQTT_RC_CLIENT_IDENTIFIER_NOT_VALID)
+        broker_login_refuse(c, SESSION_END_IDENTIFIER_REJECTED, reason);
+    else if (reason)
+        broker_login_refuse(c, SESSION_END_NOT_AUTHORIZED_CLIENT, reason);
+    else if (tied_id.n > 0 && broker_ban_applies(c, buf_str(&tied_id), c->user.view))
+        broker_login_refuse(c, SESSION_END_UNAUTHENTICATED_CLIENT, CODEC_MQTT_RC_BANNED);
+    else
+        session_notify_authenticated(c, buf_str(&tied_id));
+    buf_deinit(&tied_id);
 }
 
 /* Re-authentication must give the same user and tenant. */
@@ -289,7 +311,13 @@ static void login_begin_throttled(struct broker_conn *c)
     }
 }
 
-/* Refuses the CONNECT because of a drain, a limit or a ban, or begins its authentication. */
+static bool is_allowed_at_listener(const struct broker_conn *c)
+{
+    struct str networks = c->listener->networks.view;
+    return networks.n == 0 || net_cidr_list_contains(networks, net_stream_peer(c->stream));
+}
+
+/* Refuses the CONNECT because of a drain, a limit, a ban or its address, or begins its authentication. */
 void broker_login_begin(struct broker_conn *c, const struct codec_mqtt_connect *connect)
 {
     char reference[BROKER_REFERENCE_MAX];
@@ -306,6 +334,14 @@ void broker_login_begin(struct broker_conn *c, const struct codec_mqtt_connect *
     /* A ban of a client identifier is for one tenant, which is not known yet. */
     if (broker_ban_applies(c, STR(""), connect->has_username ? connect->username : STR(""))) {
         broker_login_refuse(c, SESSION_END_UNAUTHENTICATED_CLIENT, CODEC_MQTT_RC_BANNED);
+        return;
+    }
+    if (!is_allowed_at_listener(c)) {
+        ev.refused =
+            (struct session_refused){.cause = SESSION_END_NOT_AUTHORIZED_CLIENT,
+                                     .reason = CODEC_MQTT_RC_NOT_AUTHORIZED,
+                                     .why = "its address is outside the networks of the listener"};
+        broker_conn_step(c, &ev);
         return;
     }
     struct broker_connect_state *state = connect_state_new(c, connect->client_id);

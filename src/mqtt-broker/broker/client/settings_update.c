@@ -17,6 +17,7 @@
 
 #include "base/mem.h"
 #include "broker/admit/account_priv.h"
+#include "broker/admit/rights_priv.h"
 #include "broker/admit/join_priv.h"
 #include "broker/admit/user_conns_priv.h"
 #include "broker/client/subscribe_priv.h"
@@ -118,8 +119,14 @@ static void update_begin(struct broker_loop *l)
 static void conn_update(struct broker_conn *c, struct merge_cache *cache)
 {
     bool needed_grant = c->settings->value.queue_grant_required;
+    bool permitted_slash = c->settings->value.client_id_slash_in_rules;
     conn_update_settings(c, cache);
-    if (broker_account_update(c) || needed_grant != c->settings->value.queue_grant_required)
+
+    bool has_other_rights = needed_grant != c->settings->value.queue_grant_required ||
+                            permitted_slash != c->settings->value.client_id_slash_in_rules;
+    if (has_other_rights)
+        broker_rights_forget_allowed_topic(c);
+    if (broker_account_update(c) || has_other_rights)
         broker_subscribe_reauthorize(c);
 }
 

@@ -78,6 +78,7 @@ struct broker_listener {
     struct net_listener *net;
     struct broker_tenant *tenant;
     struct auth_chain auth;
+    struct str_owned networks;        /* as in struct broker_listen_conf */
     struct session_conf session_conf; /* without the settings, which may change */
     size_t out_bytes_max;     /* bytes that may wait for one client before deliveries to it stop */
     struct broker_inbound in; /* input rates of all its clients */

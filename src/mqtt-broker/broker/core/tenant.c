@@ -28,6 +28,7 @@ struct broker_settings *broker_settings_unref(struct broker_settings *s)
 {
     if (s && atomic_fetch_sub_explicit(&s->refs, 1, memory_order_acq_rel) == 1) {
         str_free(&s->response_info);
+        str_free(&s->client_id_separator);
         str_free(&s->login_name);
         mem_free(s);
     }

@@ -684,6 +684,9 @@ static int publish_admit(struct broker_conn *c, const struct session_publish *in
         *out_reason = refuse_access(c, &msg, in->token);
         return 0;
     }
+    /* A dead letter keeps the publisher of its message. */
+    if (unlikely(c->settings->value.publisher_properties) && !msg.is_dead_letter)
+        broker_reserved_name_publisher(c->loop, c->user.view, &msg);
     struct broker_publishing p = {.loop = c->loop,
                                   .tenant = c->tenant,
                                   .conn = c,

@@ -39,6 +39,8 @@ void broker_publish_admitted(struct broker_loop *l, struct broker_tenant *tenant
 void broker_publish_stored(struct broker_loop *l, struct broker_tenant *tenant,
                            const struct codec_msg *stored);
 
+void broker_will_init(struct broker_loop *l);
+void broker_will_deinit(struct broker_loop *l);
 /* stores_host.will; arg is the broker. */
 void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will);
 

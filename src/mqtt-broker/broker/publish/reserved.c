@@ -1,4 +1,4 @@
-/* Keeps publishers from forging the User Properties of queues and dead letters.
+/* Keeps publishers from forging the User Properties of queues, dead letters and publishers.
  *
  * Named queues and the topics $dead/# lose such properties. All other subscribers get them, as MQTT
  * demands [MQTT-3.3.2-17].
@@ -9,6 +9,7 @@
 #include "broker/admit/connector_priv.h"
 #include "broker/report/report_priv.h"
 #include "definition/connector.h"
+#include "definition/publisher.h"
 #include "dist/index.h"
 #include "stores/accounts.h"
 #include "stores/queue.h"
@@ -20,6 +21,18 @@ struct str broker_reserved_remove(struct broker_loop *l, struct str props)
     props = rest.n > 0 ? arena_dup(net_loop_arena(l->net), buf_str(&rest)) : STR("");
     buf_deinit(&rest);
     return props;
+}
+
+void broker_reserved_name_publisher(struct broker_loop *l, struct str user, struct codec_msg *msg)
+{
+    usec_t arrived_at = net_loop_to_wall_time(l->net, hlc_ms(msg->hlc) * USEC_MSEC);
+    struct definition_publisher who = {
+        .user = user, .client = msg->publisher, .time_ms = arrived_at / USEC_MSEC};
+
+    struct buf props = {0};
+    definition_publisher_put(&props, msg->props, &who);
+    msg->props = arena_dup(net_loop_arena(l->net), buf_str(&props));
+    buf_deinit(&props);
 }
 
 /* The same login may read the queue of the connector. */

@@ -1,4 +1,4 @@
-/* Keeps publishers from forging the User Properties of queues and dead letters.
+/* Keeps publishers from forging the User Properties of queues, dead letters and publishers.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -13,6 +13,9 @@ static inline bool broker_reserved_are_forged(const struct codec_msg *msg)
 
 /* The other properties, valid until the turn ends. */
 struct str broker_reserved_remove(struct broker_loop *l, struct str props);
+
+/* Gives a borrowed message the properties of definition/publisher.h, valid until the turn ends. */
+void broker_reserved_name_publisher(struct broker_loop *l, struct str user, struct codec_msg *msg);
 
 /* Sets is_dead_letter if c is a connector and the message is its dead letter. Returns false for one that
  * other queues have passed back to the connector, so that it cannot circle. */

@@ -107,6 +107,10 @@ struct broker_publish_loop {
         struct list put_off; /* until the next turn */
         struct net_timer timer;
     } senders;
+    struct broker_undecided_wills { /* will.c */
+        struct list all;
+        struct net_timer timer;
+    } undecided_wills;
     struct broker_held { /* publishes that wait until the index is up to date (held_publish.c) */
         struct list waiting;
         uint64_t qos0_count;

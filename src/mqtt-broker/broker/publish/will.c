@@ -3,11 +3,28 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/publish_priv.h"
 
+#include <stdio.h>
+
 #include "base/mem.h"
+#include "broker/admit/will_rights_priv.h"
 #include "broker/deliver/loop_link_priv.h"
 #include "broker/publish/presence_priv.h"
+#include "broker/publish/reserved_priv.h"
 #include "broker/publish/sender_priv.h"
 #include "broker/report/failure_priv.h"
+
+#define UNDECIDED_CHECK_USEC (50 * USEC_MSEC)
+#define UNDECIDED_USEC_MAX (4 * USEC_SEC) /* the inbox repeats a will after 5 s */
+
+/* A will that waits until this node knows the users. Its next connection waits for it, so the repetition of
+ * the inbox would come too late. */
+struct undecided_will {
+    struct list link;
+    struct broker_tenant *tenant;
+    struct codec_msg *msg;
+    struct stores_will will;
+    usec_t until;
+};
 
 /* A will that is being published. */
 struct will {
@@ -60,36 +77,131 @@ static void will_abandon(void *arg)
     mem_free(arg);
 }
 
-void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will)
+static struct telemetry_event_client client_of(const struct broker_tenant *tenant,
+                                               const struct stores_will *will, struct str topic)
 {
-    struct broker *b = arg;
-    struct broker_tenant *tenant = broker_tenant_find(b, will->tenant);
-    if (!tenant)
-        return;
+    return (struct telemetry_event_client){tenant->name.view, will->origin.user, will->client,
+                                           will->origin.address, topic};
+}
 
-    /* The inbox repeats a will every few seconds until it is published. */
-    struct broker_sender_key key = {tenant, will->client};
-    if (broker_sender_has_waiting(&b->loop[loop], &key, will->msg->exchange))
-        return;
-
+static void will_send(struct broker_loop *l, struct broker_tenant *tenant,
+                      const struct stores_will *will)
+{
     struct buf topic = {0}, payload = {0};
     struct codec_msg msg;
     memcpy(&msg, will->msg, sizeof(msg));
+    atomic_init(&msg.refs, 0);
     if (will->event.n > 0) {
-        broker_presence_format(&b->loop[loop], will, &topic, &payload);
+        broker_presence_format(l, will, &topic, &payload);
         msg.topic = buf_str(&topic);
         msg.payload = buf_str(&payload);
+    } else if (tenant->loop[l->index].settings->value.publisher_properties) {
+        broker_reserved_name_publisher(l, will->origin.user, &msg);
     }
-    struct will init = {
-        .loop = &b->loop[loop],
-        .id = will->id,
-        .is_presence = will->event.n > 0,
-        .from = {tenant->name.view, will->user, will->client, will->address, msg.topic}};
+
+    struct will init = {.loop = l,
+                        .id = will->id,
+                        .is_presence = will->event.n > 0,
+                        .from = client_of(tenant, will, msg.topic)};
     struct will *w = STR_PACK(&init, &init.from.user, &init.from.client_id, &init.from.address,
                               &init.from.topic);
     struct broker_publish_done done = {will_done,       w,           &w->from, will_is_needed,
                                        will->alive_hlc, will_abandon};
-    broker_sender_publish(w->loop, &key, &msg, &done);
+    broker_sender_publish(l, &(struct broker_sender_key){tenant, will->client}, &msg, &done);
     buf_deinit(&topic);
     buf_deinit(&payload);
+}
+
+/* Publishes or drops the will. Returns false if its rights are not known yet. */
+static bool will_decide(struct broker_loop *l, struct broker_tenant *tenant,
+                        const struct stores_will *will)
+{
+    /* The inbox repeats a will every few seconds until it is published. */
+    struct broker_sender_key key = {tenant, will->client};
+    if (broker_sender_has_waiting(l, &key, will->msg->exchange))
+        return true;
+
+    const char *why = NULL;
+    enum broker_will_right right = BROKER_WILL_ALLOWED;
+    if (will->event.n == 0) /* presence is a message of the broker */
+        right = broker_will_rights_check(l, tenant, will, &why);
+
+    if (right == BROKER_WILL_ALLOWED) {
+        will_send(l, tenant, will);
+    } else if (right == BROKER_WILL_DENIED) {
+        char text[120];
+        struct telemetry_event_client from = client_of(tenant, will, will->msg->topic);
+        snprintf(text, sizeof text, "the will is dropped: %s", why);
+        broker_loop_report(l, EVENT_PUB_ACTION_DISALLOW, &from, text);
+        stores_will_done(l->stores, will->tenant, will->client, will->id);
+    }
+    return right != BROKER_WILL_UNDECIDED;
+}
+
+/* ---- wills that wait for the users ---- */
+
+static void undecided_add(struct broker_loop *l, struct broker_tenant *tenant,
+                          const struct stores_will *will)
+{
+    usec_t now = broker_loop_now(l);
+    struct undecided_will init = {.tenant = tenant,
+                                  .msg = codec_msg_dup(will->msg),
+                                  .will = *will,
+                                  .until = now + UNDECIDED_USEC_MAX};
+    init.will.msg = init.msg;
+    struct undecided_will *u =
+        STR_PACK(&init, &init.will.tenant, &init.will.client, &init.will.origin.user,
+                 &init.will.origin.address, &init.will.origin.login);
+    list_push_back(&l->publish.undecided_wills.all, &u->link);
+    net_timer_set_by(l->net, &l->publish.undecided_wills.timer, now + UNDECIDED_CHECK_USEC);
+}
+
+static void undecided_free(struct undecided_will *u)
+{
+    list_del(&u->link);
+    codec_msg_unref(u->msg);
+    mem_free(u);
+}
+
+static void on_undecided_timer(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    struct broker_undecided_wills *wills = &l->publish.undecided_wills;
+    list_each_item (u, &wills->all, struct undecided_will, link) {
+        bool is_due = now < u->until &&
+                      stores_will_is_due(l->stores, u->will.tenant, u->will.client, u->will.id);
+        if (is_due && !will_decide(l, u->tenant, &u->will))
+            continue;
+
+        undecided_free(u);
+        if (net_loop_is_turn_long(l->net)) {
+            net_timer_set_by(l->net, &wills->timer, now + 1);
+            return;
+        }
+    }
+    if (!list_empty(&wills->all))
+        net_timer_set_by(l->net, &wills->timer, now + UNDECIDED_CHECK_USEC);
+}
+
+/* ---- functions for other files ---- */
+
+void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will)
+{
+    struct broker *b = arg;
+    struct broker_tenant *tenant = broker_tenant_find(b, will->tenant);
+    if (tenant && !will_decide(&b->loop[loop], tenant, will))
+        undecided_add(&b->loop[loop], tenant, will);
+}
+
+void broker_will_init(struct broker_loop *l)
+{
+    list_init(&l->publish.undecided_wills.all);
+    net_timer_init(&l->publish.undecided_wills.timer, on_undecided_timer, l);
+}
+
+void broker_will_deinit(struct broker_loop *l)
+{
+    net_timer_del(l->net, &l->publish.undecided_wills.timer);
+    list_pop_each (u, &l->publish.undecided_wills.all, struct undecided_will, link)
+        undecided_free(u);
 }

@@ -440,7 +440,8 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
     c->scratch.n = 0;
     if (a->will != NULL) {
         codec_msg_encode(&c->scratch, a->will);
-        codec_msg_encode_origin(&c->scratch, a->user, a->address);
+        codec_msg_encode_origin(&c->scratch,
+                                &(struct codec_msg_origin){a->user, a->address, a->will_login});
     }
     bool is_limited = a->queue_len_max > 0 && a->queue_len_max < INBOX_LIMIT_MAX;
     struct inbox_attach command = {.tenant = a->tenant,

@@ -120,7 +120,7 @@ static void publish_will(struct stores *s, unsigned loop, const struct inbox_eff
     if (e->event.n > 0)
         will.presence = e->message;
     else if (codec_msg_decode(e->message, &msg) == 0)
-        codec_msg_decode_origin(e->message, &will.user, &will.address);
+        will.origin = codec_msg_decode_origin(e->message);
     else
         return;
     msg.incarnation = e->incarnation;

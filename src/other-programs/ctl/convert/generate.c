@@ -133,18 +133,43 @@ static bool is_separator(char c)
     return c == ',' || c == ';' || c == '\t';
 }
 
-/* NULL: it has none. */
-static const char *name_problem(struct str name)
+/* The file of passwords is opened in a spreadsheet, where a formula could pass the passwords on. */
+static bool begins_as_formula(struct str name)
+{
+    return name.n > 0 && name.p[0] != 0 && strchr("=+-@", name.p[0]);
+}
+
+static bool is_phone_number(struct str name)
+{
+    for (size_t i = 1; i < name.n; i++)
+        if (name.p[i] < '0' || name.p[i] > '9')
+            return false;
+    return name.n > 1 && name.p[0] == '+';
+}
+
+/* NULL: it has none. The result may be in `scratch`. */
+static const char *name_problem(struct str line, struct str name, char scratch[TEXT_ERROR_MAX])
 {
     if (name.n > NAME_BYTES_MAX)
         return "a name has at most 65535 bytes";
     if (str_has_prefix(name, STR("#")))
         return "this file has no comments";
+    if (begins_as_formula(name) && !is_phone_number(name))
+        return "a spreadsheet would take this name for a formula: add it with user generate";
     for (size_t i = 0; i < name.n; i++) {
         if (is_separator(name.p[i]) || name.p[i] == '"')
             return "a line has one name, without commas, semicolons, tabs and quotes";
         if ((uint8_t)name.p[i] < ' ')
             return "the name has a control character";
+    }
+
+    /* Its device would send another name, and could not log in. */
+    struct text_lookalike lookalike;
+    if (!str_is_utf8(name))
+        return "the name is not UTF-8: save the file as UTF-8";
+    if (text_lookalike_find(name, &lookalike)) {
+        text_character_describe(line, (size_t)(name.p - line.p) + lookalike.at, scratch);
+        return scratch;
     }
     return NULL;
 }
@@ -152,17 +177,27 @@ static const char *name_problem(struct str name)
 static int names_read(struct list_run *run)
 {
     struct buf text = {0};
+    bool has_phone_number = false;
     int code = ctl_import_read_text(run->names_file, &text);
     struct str rest = buf_str(&text), line;
 
     for (unsigned number = 1; code == 0 && rest.n > 0 && str_next(&rest, '\n', &line); number++) {
+        char scratch[TEXT_ERROR_MAX];
         struct str name = cell_text(line);
-        if (name_problem(name))
-            code = line_refuse(run->names_file, number, name_problem(name));
+        const char *problem = name_problem(line, name, scratch);
+        if (problem)
+            code = line_refuse(run->names_file, number, problem);
         else if (name.n > 0 && !user_find(run, name))
             user_add(run, name);
+        has_phone_number |= is_phone_number(name);
     }
     buf_deinit(&text);
+
+    if (code == 0 && has_phone_number)
+        fprintf(stderr,
+                "bilrostctl: warning: a spreadsheet drops the + of the names in %s: open that "
+                "column as text\n",
+                run->passwords_file);
 
     if (code == 0 && run->count == 0) {
         fprintf(stderr, "bilrostctl: %s has no names\n", run->names_file);

@@ -155,7 +155,8 @@ void ctl_import_undo_copies(const struct import *import, const struct codec_json
 void ctl_import_order_role_in_stages(struct import *import, size_t i);
 bool ctl_import_role_denies(const struct codec_json *role);
 /* rules is a JSON list. */
-void ctl_import_role_line_put(struct str name, struct str rules, struct buf *line);
+void ctl_import_role_line_put(struct str name, struct str rules, const struct codec_json *networks,
+                              struct buf *line);
 
 /* filters.c: the steps of queues and connectors that are added or changed. */
 int ctl_import_order_filters(struct import *import);

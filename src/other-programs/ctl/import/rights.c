@@ -79,14 +79,15 @@ static void copy_name_put(struct buf *out, struct str original, uint64_t hash)
 }
 
 /* Creates a role at the start of the import, and removes it at the end. */
-static void temporary_role_add(const struct move *m, struct str name, struct str rules)
+static void temporary_role_add(const struct move *m, struct str name, struct str rules,
+                               const struct codec_json *networks)
 {
     /* It is left from an interrupted import, and has its own action. */
     if (ctl_import_item_find(m->import, CTL_ROLE, name))
         return;
 
     struct buf line = {0};
-    ctl_import_role_line_put(name, rules, &line);
+    ctl_import_role_line_put(name, rules, networks, &line);
 
     ctl_import_step_add(m->import, IMPORT_UNUSED_ROLES, m->item, IMPORT_STEP_LINE, buf_str(&line));
     ctl_import_step_add(m->import, ctl_import_removal_phase(CTL_ROLE), m->item, IMPORT_STEP_DROP,
@@ -107,7 +108,7 @@ static void copy_add(const struct move *m, struct import_item *role, struct buf 
         for (size_t i = 0; i < codec_json_count(GET(line, "rules")); i++)
             ctl_list_add(&rules, definition_item(GET(line, "rules"), i));
         ctl_list_end(&rules);
-        temporary_role_add(m, buf_str(&name), buf_str(&rules));
+        temporary_role_add(m, buf_str(&name), buf_str(&rules), GET(line, "networks"));
         buf_deinit(&rules);
         codec_json_free(line);
     }
@@ -155,7 +156,7 @@ static void grant_role_add(const struct move *m, struct buf *grants, struct buf 
     ctl_list_end(grants);
     uint64_t of_user = hash_str(m->import->item[m->item]->key.view, 0);
     copy_name_put(out_name, STR(""), hash_str(buf_str(grants), of_user));
-    temporary_role_add(m, buf_str(out_name), buf_str(grants));
+    temporary_role_add(m, buf_str(out_name), buf_str(grants), /*networks=*/NULL);
 }
 
 static void grant_roles_add(struct move *m)

@@ -1,6 +1,7 @@
 /* What a valid file does, but its author may not have meant.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/escape.h"
 #include "ctl/import/import_priv.h"
+#include "definition/slip.h"
 #include "definition/user.h"
 #include "net/clock.h"
 
@@ -57,7 +58,24 @@ int ctl_import_check_messages(const struct import *import, const struct import_i
 struct warning {
     const char *text; /* NULL: none */
     struct str name;  /* follows the text */
+    const char *more; /* a sentence after the name; NULL: none */
 };
+
+static struct warning warning_new(const char *text, struct str name)
+{
+    return (struct warning){.text = text, .name = name};
+}
+
+static struct warning rule_warning(const struct codec_json *wanted)
+{
+    for (size_t i = 0; i < codec_json_count(GET(wanted, "rules")); i++) {
+        struct str rule = definition_item(GET(wanted, "rules"), i);
+        const char *slip = definition_slip_in_rule(rule, /*is_pattern=*/true);
+        if (slip)
+            return (struct warning){"in the rule ", rule, slip};
+    }
+    return warning_new(NULL, STR(""));
+}
 
 static struct warning user_warning(const struct import *import, const struct codec_json *wanted,
                                    const struct codec_json *current)
@@ -67,32 +85,32 @@ static struct warning user_warning(const struct import *import, const struct cod
         struct str role = definition_item(roles, i);
         if (!ctl_import_item_find(import, CTL_ROLE, role) &&
             !str_eq(role, STR(DEFINITION_CONSOLE_ROLE)))
-            return (struct warning){"there is no role ", role};
+            return warning_new("there is no role ", role);
     }
 
     struct str former_tenant = text_of(current, "tenant");
     bool is_other_person = current && !str_eq(former_tenant, text_of(wanted, "tenant")) &&
                            !str_eq(text_of(current, "password"), text_of(wanted, "password"));
     if (is_other_person)
-        return (struct warning){"all tenants share the user names, so this replaces the user of ",
-                                former_tenant.n > 0 ? former_tenant : STR("the listener's tenant")};
+        return warning_new("all tenants share the user names, so this replaces the user of ",
+                           former_tenant.n > 0 ? former_tenant : STR("the listener's tenant"));
     if (GET(current, "password") && !GET(wanted, "password"))
-        return (struct warning){"it loses its password", STR("")};
+        return warning_new("it loses its password", STR(""));
     if (definition_user_becomes_operator_and_device(current, wanted))
-        return (struct warning){"it " DEFINITION_OPERATOR_WARNING, STR("")};
-    return (struct warning){NULL, STR("")};
+        return warning_new("it " DEFINITION_OPERATOR_WARNING, STR(""));
+    return warning_new(NULL, STR(""));
 }
 
 static struct warning ban_warning(const struct import *import, const struct codec_json *wanted)
 {
     uint64_t ends_at = number_of(wanted, "endsAt");
     if (ends_at > 0 && ends_at <= net_clock_wall() / USEC_MSEC)
-        return (struct warning){"it has ended; endsAt counts milliseconds", STR("")};
+        return warning_new("it has ended; endsAt counts milliseconds", STR(""));
 
     struct str tenant = text_of(wanted, "tenant");
     bool is_unknown = tenant.n > 0 && ctl_tenants_lack(&import->tenants, tenant) &&
                       !ctl_import_item_find(import, CTL_TENANT, tenant);
-    return (struct warning){is_unknown ? "there is no tenant " : NULL, tenant};
+    return warning_new(is_unknown ? "there is no tenant " : NULL, tenant);
 }
 
 /* It may be a user of the password file, or of another login method. */
@@ -102,7 +120,7 @@ static struct warning named_user_warning(const struct import *import,
     struct str name = text_of(GET(wanted, "definition"), key);
     bool is_unknown =
         name.n > 0 && import->has_kind[CTL_USER] && !ctl_import_item_find(import, CTL_USER, name);
-    return (struct warning){is_unknown ? "the cluster has no user " : NULL, name};
+    return warning_new(is_unknown ? "the cluster has no user " : NULL, name);
 }
 
 static struct warning warning_of(const struct import *import, size_t i,
@@ -111,17 +129,22 @@ static struct warning warning_of(const struct import *import, size_t i,
     const struct import_item *item = import->item[i];
     enum import_action action = import->shared->state[i].action;
     if (item->kind == CTL_TENANT && action == IMPORT_REMOVE)
-        return (struct warning){"its sessions and retained messages stay stored", STR("")};
+        return warning_new("its sessions and retained messages stay stored", STR(""));
     if (item->kind == CTL_ROLE && action == IMPORT_REMOVE && ctl_import_role_denies(current) &&
         !ctl_import_is_leftover_copy(item))
-        return (struct warning){"clients whose tokens name it lose its deny rules", STR("")};
+        return warning_new("clients whose tokens name it lose its deny rules", STR(""));
     if (!wanted)
-        return (struct warning){NULL, STR("")};
+        return warning_new(NULL, STR(""));
 
     /* A new role changes nothing for the other tenants. */
     bool changes_others =
         action != IMPORT_KEEP && !(item->kind == CTL_ROLE && action == IMPORT_ADD);
-    struct warning w = {NULL, STR("")};
+    struct warning w = warning_new(NULL, STR(""));
+    if (item->kind == CTL_USER || item->kind == CTL_ROLE)
+        w = rule_warning(wanted);
+    if (w.text)
+        return w;
+
     if (item->kind == CTL_USER)
         w = user_warning(import, wanted, current);
     else if (item->kind == CTL_BAN)
@@ -130,8 +153,7 @@ static struct warning warning_of(const struct import *import, size_t i,
         w = named_user_warning(import, wanted, item->kind == CTL_QUEUE ? "user" : "localUser");
     if (!w.text && changes_others && !GET(wanted, "tenant") && item->kind != CTL_TENANT &&
         item->kind != CTL_USER && ctl_import_is_outside_tenant(import, item, wanted))
-        w = (struct warning){"it applies to all tenants, not only to ",
-                             str_of(import->options->tenant)};
+        w = warning_new("it applies to all tenants, not only to ", str_of(import->options->tenant));
     return w;
 }
 
@@ -171,6 +193,8 @@ void ctl_import_warn(const struct import *import)
             ctl_import_name_put(item, &text);
             buf_printf(&text, ": %s", warning.text);
             escape_put(&text, warning.name);
+            if (warning.more)
+                buf_printf(&text, ", %s", warning.more);
             fprintf(stderr, "bilrostctl: warning: %.*s%s\n", STR_ARG(buf_str(&text)),
                     ++count == WARNINGS_MAX ? "; further warnings are left out" : "");
             buf_deinit(&text);

@@ -102,18 +102,21 @@ static struct stage stage_after(enum import_phase phase, const struct codec_json
     return stage;
 }
 
-void ctl_import_role_line_put(struct str name, struct str rules, struct buf *line)
+void ctl_import_role_line_put(struct str name, struct str rules, const struct codec_json *networks,
+                              struct buf *line)
 {
     struct buf members = {0};
     codec_json_put(ctl_member_begin(&members, "name"), name);
     buf_put_str(ctl_member_begin(&members, "rules"), rules);
+    ctl_member_put(&members, "networks", networks);
     ctl_line_put(CTL_ROLE, NULL, &members, line);
 }
 
-static void stage_add(struct import *import, size_t i, enum import_phase phase, struct str rules)
+static void stage_add(struct import *import, size_t i, enum import_phase phase, struct str rules,
+                      const struct codec_json *networks)
 {
     struct buf line = {0};
-    ctl_import_role_line_put(str_of(import->item[i]->key.p + 1), rules, &line);
+    ctl_import_role_line_put(str_of(import->item[i]->key.p + 1), rules, networks, &line);
     ctl_import_step_add(import, phase, i, IMPORT_STEP_LINE, buf_str(&line));
     buf_deinit(&line);
 }
@@ -129,6 +132,11 @@ void ctl_import_order_role_in_stages(struct import *import, size_t i)
     struct codec_json *current = ctl_line_parse(role->current.view),
                       *wanted = ctl_line_parse(role->wanted.view);
     bool is_removed = import->shared->state[i].action == IMPORT_REMOVE;
+
+    /* No stage admits addresses that neither the old nor the new role does. */
+    bool has_networks = codec_json_count(GET(wanted, "networks")) > 0;
+    const struct codec_json *networks = GET(has_networks ? wanted : current, "networks");
+
     bool is_last = false;
     for (enum import_phase phase = IMPORT_ROLES_RESTRICTED; !is_last; phase++) {
         struct stage stage = stage_after(phase, GET(current, "rules"), GET(wanted, "rules"));
@@ -138,7 +146,7 @@ void ctl_import_order_role_in_stages(struct import *import, size_t i)
         if (is_last)
             ctl_import_step_add_final(import, phase, i);
         else if (stage.has_change)
-            stage_add(import, i, phase, buf_str(&stage.rules));
+            stage_add(import, i, phase, buf_str(&stage.rules), networks);
         buf_deinit(&stage.rules);
     }
     codec_json_free(current);

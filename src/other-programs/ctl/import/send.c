@@ -45,8 +45,23 @@ static void tenant_build(struct change *c)
     ctl_object_put_without(&c->draft.body, GET(c->line, "settings"), "");
 }
 
+/* Older nodes do not know the member. */
+static bool concerns_networks(const struct change *c)
+{
+    return codec_json_count(GET(c->line, "networks")) > 0 || GET(c->current, "networks");
+}
+
 static void role_build(struct change *c)
 {
+    if (concerns_networks(c)) {
+        struct buf list = {0};
+        for (size_t i = 0; i < codec_json_count(GET(c->line, "networks")); i++)
+            buf_printf(&list, "%s%.*s", i > 0 ? "," : "",
+                       STR_ARG(definition_item(GET(c->line, "networks"), i)));
+        ctl_draft_param(&c->draft, "networks", buf_str(&list));
+        buf_deinit(&list);
+    }
+
     for (size_t i = 0; i < codec_json_count(GET(c->line, "rules")); i++)
         buf_printf(&c->draft.body, "%.*s\n", STR_ARG(definition_item(GET(c->line, "rules"), i)));
 }
@@ -58,6 +73,8 @@ static void user_build(struct change *c)
     ctl_draft_param(&c->draft, "create", STR("if-missing"));
     for (size_t i = 0; i < countof(member); i++)
         ctl_member_put(&c->draft.body, member[i], GET(c->line, member[i]));
+    if (concerns_networks(c))
+        ctl_member_put(&c->draft.body, "networks", GET(c->line, "networks"));
     if (tenant.n > 0)
         codec_json_put(ctl_member_begin(&c->draft.body, "tenant"), tenant_for(c, tenant));
     else

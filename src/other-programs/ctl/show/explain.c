@@ -92,6 +92,11 @@ void ctl_show_explain(const struct codec_json *j, uint64_t now_ms, struct buf *o
     buf_printf(out, "%.*s: ", STR_ARG(text_of(j, "reaches")));
     escape_put(out, text_of(j, "why"));
     buf_put_u8(out, '\n');
+    if (GET(j, "userId")) {
+        buf_put_str(out, STR("user: "));
+        escape_put(out, text_of(j, "userId"));
+        buf_put_u8(out, '\n');
+    }
     show_subs(GET(j, "subscriptions"), out);
     show_queue(GET(j, "queue"), now_ms, out);
     for (size_t i = 0; i < codec_json_count(GET(j, "groups")); i++)

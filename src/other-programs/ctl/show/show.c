@@ -261,14 +261,27 @@ static void put_texts(struct ctl_table *t, const struct codec_json *list)
     buf_deinit(&b);
 }
 
+/* A column that few clusters use appears only if a row has a value. */
+static bool has_member(const struct codec_json *list, const char *name)
+{
+    for (size_t i = 0; i < codec_json_count(list); i++)
+        if (GET(codec_json_at(list, i), name))
+            return true;
+    return false;
+}
+
 /* Shows a list of users or of roles; only users have the member hasPassword. */
 static void show_accounts(const struct codec_json *j, struct buf *out)
 {
     const struct codec_json *list = GET(j, "accounts");
     bool is_users = GET(codec_json_at(list, 0), "hasPassword") != NULL;
     struct ctl_table t;
-    ctl_table_begin(&t,
-                    is_users ? "USER|PASSWORD|DISABLED|TENANT|OPERATOR|ROLES|RULES" : "NAME|RULES");
+    char heading[80];
+    bool has_networks = has_member(list, "networks");
+    snprintf(heading, sizeof heading, "%s|%sRULES",
+             is_users ? "USER|PASSWORD|DISABLED|TENANT|OPERATOR|ROLES" : "NAME",
+             has_networks ? "NETWORKS|" : "");
+    ctl_table_begin(&t, heading);
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *a = codec_json_at(list, i);
         ctl_table_put(&t, text_of(a, "name"));
@@ -279,6 +292,8 @@ static void show_accounts(const struct codec_json *j, struct buf *out)
             ctl_table_put(&t, text_of(a, "operator"));
             put_texts(&t, GET(a, "roles"));
         }
+        if (has_networks)
+            put_texts(&t, GET(a, "networks"));
         put_texts(&t, GET(a, "rules"));
     }
     ctl_table_end(&t, out);
@@ -309,7 +324,9 @@ static void show_retained(const struct codec_json *j, uint64_t now_ms, struct bu
     const struct codec_json *list = GET(j, "messages");
     struct ctl_table t;
     char text[24];
-    ctl_table_begin(&t, "TOPIC|QOS|SIZE|AGE|EXPIRES AFTER|PUBLISHER");
+    bool has_users = has_member(list, "userId");
+    ctl_table_begin(&t, has_users ? "TOPIC|QOS|SIZE|AGE|EXPIRES AFTER|PUBLISHER|USER"
+                                  : "TOPIC|QOS|SIZE|AGE|EXPIRES AFTER|PUBLISHER");
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *m = codec_json_at(list, i);
         ctl_table_put(&t, text_of(m, "topic"));
@@ -320,6 +337,8 @@ static void show_retained(const struct codec_json *j, uint64_t now_ms, struct bu
                               ? ctl_format_duration(number_of(m, "expirySeconds"), text)
                               : STR(""));
         ctl_table_put(&t, text_of(m, "publisher"));
+        if (has_users)
+            ctl_table_put(&t, text_of(m, "userId"));
     }
     ctl_table_end(&t, out);
 }
@@ -382,11 +401,11 @@ static void show_queue(const struct codec_json *j, uint64_t now_ms, struct buf *
     const struct codec_json *list = GET(j, "messages");
     struct ctl_table t;
     char text[24];
-    bool has_dead = false;
-    for (size_t i = 0; i < codec_json_count(list); i++)
-        has_dead |= GET(codec_json_at(list, i), "dead") != NULL;
-    ctl_table_begin(&t, has_dead ? "POSITION|TOPIC|QOS|SIZE|AGE|ORIGIN|PUBLISHER|REASON|PAYLOAD"
-                                 : "POSITION|TOPIC|QOS|SIZE|AGE|PAYLOAD");
+    char heading[80];
+    bool has_dead = has_member(list, "dead"), has_users = has_member(list, "userId");
+    snprintf(heading, sizeof heading, "POSITION|TOPIC|QOS|SIZE|AGE|%s%sPAYLOAD",
+             has_users ? "USER|" : "", has_dead ? "ORIGIN|PUBLISHER|REASON|" : "");
+    ctl_table_begin(&t, heading);
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *m = codec_json_at(list, i);
         struct str payload = text_of(m, "payload");
@@ -397,6 +416,8 @@ static void show_queue(const struct codec_json *j, uint64_t now_ms, struct buf *
         put_number(&t, original, "qos");
         ctl_table_put(&t, ctl_format_size(bytes, text));
         put_age(&t, GET(m, "publishedAt"), now_ms);
+        if (has_users)
+            ctl_table_put(&t, text_of(m, "userId"));
         if (has_dead) {
             ctl_table_put(&t, text_of(original, "queue"));
             ctl_table_put(&t, text_of(original, "publisher"));

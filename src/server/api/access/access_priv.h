@@ -2,6 +2,7 @@
 #pragma once
 
 #include "api/core/core_priv.h"
+#include "auth/ban.h"
 
 /* ---- caller.c ---- */
 
@@ -9,6 +10,9 @@
 void api_authenticate(struct api_request *req);
 /* For a token of the file or of the identity provider.  Any other gives no role. */
 void api_identify_token(const struct api *api, struct str token, struct api_caller *out);
+/* Takes the role from a caller that is banned, disabled or outside its networks. */
+void api_caller_check_standing(const struct api_request *req, struct api_caller *caller);
+enum auth_rank api_caller_rank(const struct api_caller *caller);
 /* Answers a caller without a role. */
 void api_reply_unidentified(struct api_request *req);
 /* For a streamed response: false when its token or operator has lost the role meanwhile. */

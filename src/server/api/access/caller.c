@@ -6,13 +6,48 @@
 #include <stdio.h>
 
 #include "api/access/access_priv.h"
+#include "auth/standing.h"
 #include "broker/broker.h"
+#include "net/loop.h"
+#include "stores/accounts.h"
 
 void api_identify_token(const struct api *api, struct str token, struct api_caller *out)
 {
     *out = (struct api_caller){.who = "a wrong token"};
     if (!api_token_identify(api, token, out) && api_provider_knows(api, token))
         api_provider_identify(api, token, out);
+}
+
+enum auth_rank api_caller_rank(const struct api_caller *caller)
+{
+    if (caller->role == API_ROLE_ADMIN)
+        return caller->tenant ? AUTH_RANK_TENANT_ADMIN : AUTH_RANK_CLUSTER_ADMIN;
+    if (caller->role == API_ROLE_OPERATE)
+        return caller->tenant ? AUTH_RANK_TENANT_OPERATE : AUTH_RANK_CLUSTER_OPERATE;
+    return AUTH_RANK_NONE;
+}
+
+void api_caller_check_standing(const struct api_request *req, struct api_caller *caller)
+{
+    const struct api_conf *conf = &req->api->conf;
+    if (caller->role == API_ROLE_NONE || !caller->user[0])
+        return;
+
+    struct net_address peer;
+    struct auth_account account = {0};
+    struct auth_subject who = {.user = str_of(caller->user),
+                               .address = http_peer(req->http, &peer) ? &peer : NULL,
+                               .rank = api_caller_rank(caller),
+                               .is_operator = true};
+    enum auth_standing standing = auth_standing_of(stores_accounts(conf->stores), &who,
+                                                   net_loop_time(conf->loop) / USEC_MSEC, &account);
+    auth_account_deinit(&account);
+    if (standing == AUTH_ADMITTED)
+        return;
+
+    caller->role = API_ROLE_NONE;
+    snprintf(caller->why, sizeof caller->why, "this operator is refused: %s",
+             auth_standing_text(standing));
 }
 
 /* Each browser names the origin of a request that changes something. */
@@ -28,8 +63,10 @@ static void identify_remote(struct api_request *req)
     struct api_caller *caller = &req->caller;
     struct str header = http_header(req->http, "Authorization");
     struct str token = api_bearer_token(header);
-    if (token.p && api_token_identify(req->api, token, caller))
+    if (token.p && api_token_identify(req->api, token, caller)) {
+        api_caller_check_standing(req, caller);
         return;
+    }
     if (api_login_identify(req, caller))
         return;
 
@@ -38,6 +75,7 @@ static void identify_remote(struct api_request *req)
         return;
 
     api_provider_identify(req->api, token, caller);
+    api_caller_check_standing(req, caller);
     caller->is_from_proxy = true;
     if (may_be_forged(req)) {
         caller->role = API_ROLE_NONE;

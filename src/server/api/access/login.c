@@ -2,7 +2,7 @@
  *
  * Invariants:
  * 1. A session has the role that its token or user has now.  It ends when the token or the user is
- *    removed, when the token expires, or when the user is disabled or gets another password.
+ *    removed, when the token expires, or when the user is banned, disabled or gets another password.
  * 2. A cookie counts only beside the header X-Bilrost-Console.  A page of another site cannot send
  *    that header, and its browser does not send the cookie (SameSite).
  * 3. Each sign-in counts as failed until it has succeeded, so parallel guesses are slowed down
@@ -121,6 +121,7 @@ static void name_set(struct api_caller *caller, struct str user)
 {
     snprintf(caller->who, sizeof caller->who, "%.*s", user.n < 64 ? (int)user.n : 64, user.p);
     (void)str_copy(caller->name, sizeof caller->name, user);
+    (void)str_copy(caller->user, sizeof caller->user, user);
 }
 
 /* The token or user of the session as it is now; without a role if the password has changed. */
@@ -192,6 +193,7 @@ bool api_login_identify(struct api_request *req, struct api_caller *out)
 
     struct api_caller caller = {0};
     session_identify(req->api, s, &caller);
+    api_caller_check_standing(req, &caller);
     if (caller.role < API_ROLE_READ) {
         session_end(s);
         return false;
@@ -389,14 +391,20 @@ static void login_free(struct login *l)
 static void login_end(struct login *l)
 {
     struct api_request *req = l->request;
+    if (req->api && !l->job.is_cancelled && l->result == 0) {
+        req->caller.role = l->role;
+        api_caller_check_standing(req, &req->caller);
+    }
+
     if (!req->api || l->job.is_cancelled) {
         api_reply_text(req, 503, "this node is busy or stops: try again");
     } else if (l->result || l->role == API_ROLE_NONE) {
         api_reply_text(req, 401, "no operator has this name and password");
+    } else if (req->caller.role == API_ROLE_NONE) {
+        api_reply_text(req, 401, req->caller.why);
     } else {
         uncount_attempt(req, l->user.view);
         session_begin(req, hash_str(l->user.view, 0), l->user.view, buf_str(&l->hash));
-        req->caller.role = l->role;
         req->caller.has_session = true;
         broker_rehash_operator(req->api->conf.broker, l->user.view, l->password.view);
         reply_identity(req);
@@ -494,6 +502,7 @@ static void sign_in_token(struct api_request *req, struct str token)
 
     struct api_caller *caller = &req->caller;
     api_identify_token(req->api, token, caller);
+    api_caller_check_standing(req, caller);
     uint64_t person = hash_str(str_of(caller->who), 0);
     api_who_append_address(req);
     if (caller->is_undecided) {

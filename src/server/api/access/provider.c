@@ -95,6 +95,7 @@ static void name_set(struct api_caller *caller, struct str user)
     escape_put_value(&who, user, NAME_LEN_MAX);
     (void)str_copy(caller->who, sizeof caller->who, buf_str(&who));
     (void)str_copy(caller->name, sizeof caller->name, user);
+    (void)str_copy(caller->user, sizeof caller->user, user);
     buf_deinit(&who);
 }
 

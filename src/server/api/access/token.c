@@ -43,6 +43,8 @@ bool api_token_identify(const struct api *api, struct str token, struct api_call
 
     *out = (struct api_caller){.role = t->role, .name = "token"};
     snprintf(out->who, sizeof out->who, "%s", t->label);
+    const char *colon = strchr(t->label, ':');
+    snprintf(out->user, sizeof out->user, "%s", colon ? colon + 1 : "");
     return true;
 }
 

@@ -156,11 +156,17 @@ static bool patch_check(const struct change *c, const struct codec_json *old,
                         char error[CODEC_JSON_ERROR_MAX])
 {
     static const struct codec_json_member schema[] = {
-        {"newPassword", CODEC_JSON_T_TEXT, 0},    {"password", CODEC_JSON_T_TEXT, 0},
-        {"disabled", CODEC_JSON_T_BOOL, 0},       {"tenant", CODEC_JSON_T_TEXT, 0},
-        {"roles", CODEC_JSON_T_LINES, 0},         {"rules", CODEC_JSON_T_LINES, 0},
-        {"operator", CODEC_JSON_T_TEXT, 0},       {"name", CODEC_JSON_T_IGNORED, 0},
-        {"hasPassword", CODEC_JSON_T_IGNORED, 0}, {0},
+        {"newPassword", CODEC_JSON_T_TEXT, 0},
+        {"password", CODEC_JSON_T_TEXT, 0},
+        {"disabled", CODEC_JSON_T_BOOL, 0},
+        {"tenant", CODEC_JSON_T_TEXT, 0},
+        {"roles", CODEC_JSON_T_LINES, 0},
+        {"rules", CODEC_JSON_T_LINES, 0},
+        {"operator", CODEC_JSON_T_TEXT, 0},
+        {"name", CODEC_JSON_T_IGNORED, 0},
+        {"hasPassword", CODEC_JSON_T_IGNORED, 0},
+        {"networks", CODEC_JSON_T_LINES, 0},
+        {0},
     };
     const struct codec_json *value, *name = codec_json_get(c->record.patch, "name");
     struct str key;
@@ -225,6 +231,8 @@ static void change_write_record(struct change *c, const struct accounts_record *
             patch_check(c, old_json, error) && auth_account_check(c->kind, buf_str(&value), error);
         if (is_valid && c->kind == ACCOUNTS_USER && c->record.tries == 0)
             api_advise_on_user(&c->record, old_json, buf_str(&value));
+        if (is_valid && c->record.tries == 0)
+            api_advise_on_rules(&c->record, buf_str(&value));
         codec_json_free(old_json);
         if (is_valid)
             api_audit_set_values(c->record.request, c->record.patch);
@@ -356,11 +364,15 @@ static void change_start(struct api_request *req, enum accounts_kind kind, struc
     c->record.name = str_dup(name);
     c->record.patch = patch;
     c->record.must_be_new = str_eq(api_param(req, "create"), STR("true"));
-    c->record.must_exist = patch && kind == ACCOUNTS_USER && !c->record.must_be_new &&
+    bool may_create = kind == ACCOUNTS_ROLE && codec_json_get(patch, "rules");
+    c->record.must_exist = patch && !may_create && !c->record.must_be_new &&
                            !str_eq(api_param(req, "create"), STR("if-missing"));
     c->record.is_check_only = api_is_check_only(req);
     const struct codec_json *password = codec_json_get(patch, "newPassword");
-    if (password && codec_json_text(password).n == 0)
+    bool has_networks = codec_json_count(codec_json_get(patch, "networks")) > 0;
+    if (has_networks && !api_require_upgraded(req, FORMAT_CAN_IDENTITIES))
+        api_record_change_free(&c->record);
+    else if (password && codec_json_text(password).n == 0)
         api_record_change_end(&c->record, 400, "newPassword must be a text that is not empty");
     else
         change_read_record(&c->record);
@@ -385,6 +397,23 @@ static void put_roles(struct buf *b, struct str roles)
     buf_put_u8(b, ']');
 }
 
+/* Writes the header "networks" as a list. An empty one, or the word all, removes the old list. */
+static void put_networks(const struct api_request *req, struct buf *b)
+{
+    struct str list = api_param(req, "networks"), range;
+    if (!api_param_find(req, "networks"))
+        return;
+    if (list.n == 0 || str_eq(list, STR("all"))) {
+        api_put_json(b, "networks", STR("null"));
+        return;
+    }
+
+    api_put_array(b, "networks");
+    while (str_next(&list, ',', &range))
+        api_put_text(b, NULL, text_trim(range));
+    buf_put_u8(b, ']');
+}
+
 /* Appends the members of a user that are given as headers, which spare scripts the JSON.  An empty
  * header "roles" or "tenant" removes the old value. */
 static void put_param_members(struct api_request *req, struct buf *b)
@@ -398,11 +427,12 @@ static void put_param_members(struct api_request *req, struct buf *b)
         put_text_or_null(b, "operator", str_eq(operator_role, STR("no")) ? STR("") : operator_role);
     if (api_param_find(req, "roles"))
         put_roles(b, api_param(req, "roles"));
+    put_networks(req, b);
 }
 
 static bool is_set_by_param(const struct api_request *req, struct str key)
 {
-    if (str_eq(key, STR("roles")) || str_eq(key, STR("tenant")))
+    if (str_eq(key, STR("roles")) || str_eq(key, STR("tenant")) || str_eq(key, STR("networks")))
         return api_param_find(req, key.p) != NULL;
     return (str_eq(key, STR("disabled")) || str_eq(key, STR("operator"))) &&
            api_param(req, key.p).n > 0;
@@ -438,9 +468,9 @@ static struct codec_json *parse_patch(struct api_request *req)
     return j;
 }
 
-/* Converts a body with one rule per line to the patch {"rules": [...]}.  On an error, sends a 400
- * and returns NULL. */
-static struct codec_json *parse_rules(struct api_request *req)
+/* Converts a body with one rule per line to the patch {"rules": [...]}.  has_networks: the route
+ * takes that header too.  On an error, sends a 400 and returns NULL. */
+static struct codec_json *parse_rules(struct api_request *req, bool has_networks)
 {
     char error[CODEC_JSON_ERROR_MAX];
     struct buf b = {0}, text = {0};
@@ -456,7 +486,10 @@ static struct codec_json *parse_rules(struct api_request *req)
         if (line.n > 0 && line.p[0] != '#')
             api_put_text(&b, NULL, line);
     }
-    buf_put_str(&b, STR("]}"));
+    buf_put_u8(&b, ']');
+    if (has_networks)
+        put_networks(req, &b);
+    buf_put_u8(&b, '}');
     buf_deinit(&text);
     struct codec_json *j = codec_json_parse(buf_str(&b), error);
     buf_deinit(&b);
@@ -494,7 +527,7 @@ void api_user_delete(struct api_request *req)
 
 void api_user_rules_put(struct api_request *req)
 {
-    struct codec_json *patch = parse_rules(req);
+    struct codec_json *patch = parse_rules(req, /*has_networks=*/false);
     if (patch)
         change_start(req, ACCOUNTS_USER, api_param(req, "user_id"), patch);
 }
@@ -503,9 +536,19 @@ void api_role_put(struct api_request *req)
 {
     if (!api_require_word(req, "create", "true if-missing false"))
         return;
-    struct codec_json *patch = parse_rules(req);
+    struct codec_json *patch = parse_rules(req, /*has_networks=*/true);
     if (patch)
         change_start(req, ACCOUNTS_ROLE, api_param(req, "role_id"), patch);
+}
+
+void api_role_networks_put(struct api_request *req)
+{
+    struct buf b = {0};
+    buf_put_u8(&b, '{');
+    put_networks(req, &b);
+    buf_put_u8(&b, '}');
+    change_start(req, ACCOUNTS_ROLE, api_param(req, "role_id"), api_json_parse(buf_str(&b)));
+    buf_deinit(&b);
 }
 
 void api_role_delete(struct api_request *req)

@@ -32,6 +32,9 @@ must_use bool api_record_change_written(struct api_record_change *c, enum outcom
 /* old: NULL for a new user. */
 void api_advise_on_user(const struct api_record_change *c, const struct codec_json *old,
                         struct str value);
+/* About the rules in the patch of a user or role. value: the new record. */
+void api_advise_on_rules(const struct api_record_change *c, struct str value);
+void api_advise_on_user_ban(struct api_request *req, struct str name);
 void api_advise_on_role_removal(struct api_request *req, struct str role);
 /* For a definition that names a user. name may be empty. */
 void api_advise_on_named_user(struct api_request *req, struct str name);

@@ -6,6 +6,7 @@
 #include "auth/auth.h"
 #include "base/mem.h"
 #include "broker/broker.h"
+#include "definition/slip.h"
 #include "definition/user.h"
 #include "stores/accounts.h"
 
@@ -38,6 +39,83 @@ void api_advise_on_named_user(struct api_request *req, struct str name)
     if (!accounts_index_find(index, ACCOUNTS_USER, name) && !(files && auth_has_user(files, name)))
         api_warn(req, "neither the cluster nor the password file has a user %.*s", API_SHORT(name));
 }
+
+void api_advise_on_user_ban(struct api_request *req, struct str name)
+{
+    const struct accounts_record *r =
+        accounts_index_find(stores_accounts(req->api->conf.stores), ACCOUNTS_USER, name);
+    if (!r || req->caller.role == API_ROLE_ADMIN)
+        return;
+
+    struct codec_json *user = api_json_parse(r->value);
+    if (str_eq(codec_json_text(codec_json_get(user, "operator")), STR("admin")))
+        api_warn(req, "%.*s stays an admin of the console: only the ban of an admin ends that",
+                 API_SHORT(name));
+    codec_json_free(user);
+}
+
+/* ---- rules ---- */
+
+static bool ties_client_id(const struct broker_tenant *t)
+{
+    const struct session_settings *s = &t->loop[0].settings->value;
+    return s->client_id_equals_user || s->client_id_begins_with_user ||
+           s->client_id_replaced_by_user;
+}
+
+static bool permits_slash(const struct broker_tenant *t)
+{
+    const struct session_settings *s = &t->loop[0].settings->value;
+    return s->client_id_slash_in_rules && !s->client_id_equals_user &&
+           !s->client_id_replaced_by_user;
+}
+
+/* name: of the user's tenant. Without one, the rule may be used in any. */
+static void advise_on_client_id(struct api_request *req, struct str rule, struct str name)
+{
+    const struct broker_tenant *t, *untied = NULL, *with_slash = NULL;
+    for (size_t i = 0; (t = broker_tenant_at(req->api->conf.broker, i)) != NULL; i++) {
+        if (broker_tenant_is_removed(t) || (name.n > 0 && !str_eq(name, t->name.view)))
+            continue;
+        if (!untied && !ties_client_id(t))
+            untied = t;
+        if (!with_slash && permits_slash(t))
+            with_slash = t;
+    }
+
+    const struct auth_files *files = broker_auth_get(req->api->conf.broker);
+    const struct auth_jwt *jwt = files ? auth_files_jwt(files, AUTH_JWT_CLIENTS) : NULL;
+    if (untied)
+        api_warn(req,
+                 "\"%.*s\": a client of the tenant %.*s chooses %%c itself%s: use %%u, or set "
+                 "ClientIdBeginsWithUser",
+                 API_SHORT(rule), API_SHORT(untied->name.view),
+                 jwt && auth_jwt_names_client(jwt) ? ", unless it has a token" : "");
+    if (with_slash)
+        api_warn(req, "an identifier with / replaces %%c too: set ClientIdSlashInRules=false");
+}
+
+void api_advise_on_rules(const struct api_record_change *c, struct str value)
+{
+    const struct codec_json *rules = codec_json_get(c->patch, "rules");
+    struct str trusting = STR("");
+    for (size_t i = 0; i < codec_json_count(rules); i++) {
+        struct str rule = codec_json_text(codec_json_at(rules, i));
+        const char *slip = definition_slip_in_rule(rule, /*is_pattern=*/true);
+        if (slip)
+            api_warn(c->request, "\"%.*s\": %s", API_SHORT(rule), slip);
+        if (trusting.n == 0 && definition_slip_trusts_client_id(rule))
+            trusting = rule;
+    }
+    if (trusting.n == 0 || !c->request->api)
+        return;
+
+    struct codec_json *record = api_json_parse(value);
+    advise_on_client_id(c->request, trusting, codec_json_text(codec_json_get(record, "tenant")));
+    codec_json_free(record);
+}
+
+/* ---- roles that are removed ---- */
 
 static bool has_role(const struct accounts_record *user, struct str role, struct str quoted_role)
 {

@@ -226,6 +226,12 @@ static bool require_known_keys(struct api_request *req, const struct codec_json 
         {"SessionBoundToUser", FORMAT_CAN_BOUND_SESSIONS},
         {"SessionPerUser", FORMAT_CAN_BIFROMQ_NAMES},
         {"maxStoredBytes", FORMAT_CAN_TENANT_SHARES},
+        {"ClientIdEqualsUser", FORMAT_CAN_IDENTITIES},
+        {"ClientIdBeginsWithUser", FORMAT_CAN_IDENTITIES},
+        {"ClientIdReplacedByUser", FORMAT_CAN_IDENTITIES},
+        {"ClientIdSlashInRules", FORMAT_CAN_IDENTITIES},
+        {"clientIdSeparator", FORMAT_CAN_IDENTITIES},
+        {"PublisherProperties", FORMAT_CAN_IDENTITIES},
     };
     for (size_t i = 0; i < countof(later); i++)
         if (codec_json_get(patch, later[i].key) && !api_require_upgraded(req, later[i].need))

@@ -182,15 +182,18 @@ static void match_subs(struct explain *ex)
 
 /* ---- the answer ---- */
 
+static struct str user_of(const struct explain *ex)
+{
+    return ex->connection ? codec_json_text(GET(ex->connection, "userId")) : ex->user.view;
+}
+
 /* Prefers the answer of the client's node, which also knows the rules from a plugin.  If the client
  * is not connected or its node is too old to answer this, applies the rules of this node. */
 static bool may_read(const struct explain *ex)
 {
     const struct codec_json *may_read = GET(ex->connection, "mayRead");
-    struct str user =
-        ex->connection ? codec_json_text(GET(ex->connection, "userId")) : ex->user.view;
     return may_read ? codec_json_bool(may_read)
-                    : broker_client_may_read(ex->request->api->conf.broker, ex->tenant, user,
+                    : broker_client_may_read(ex->request->api->conf.broker, ex->tenant, user_of(ex),
                                              ex->client, ex->topic);
 }
 
@@ -335,6 +338,8 @@ static void queues_found(void *arg, const struct api_client_queues *queues)
         api_put_bool(&b, "persistent", ex->is_stored);
         if (ex->connection)
             api_put_text(&b, "node", codec_json_text(GET(ex->connection, "node")));
+        if (user_of(ex).n > 0)
+            api_put_text(&b, "userId", user_of(ex));
         api_put_bool(&b, "mayRead", may_read(ex));
         api_put_json(&b, "subscriptions", buf_str(&ex->subs));
         if (ex->connection || ex->is_stored)

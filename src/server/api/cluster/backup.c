@@ -25,8 +25,7 @@
 #define TAKE_USEC (20 * USEC_SEC) /* for repeated attempts while leaders change */
 #define READ_USEC (30 * USEC_SEC) /* enough for a new leader */
 #define SETTINGS "settings"
-#define FORMAT_MARK "format."        /* and its number */
-#define ROW_UPGRADED STR("upgraded") /* of the settings; older formats imply it */
+#define FORMAT_MARK "format." /* and its number */
 
 static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BALANCER_RULE};
 
@@ -38,9 +37,13 @@ static unsigned format_of_mark(struct str name)
     return format >= FORMAT_RECORDED && format <= FORMAT_NEWEST ? format : 0;
 }
 
-static bool implies_upgraded(unsigned format)
+/* The format from which a row of the settings says that the cluster was upgraded; 0 for other rows. */
+static enum format format_of_upgrade_mark(struct str key)
 {
-    return format < format_needs[FORMAT_CAN_LIBRARY_SETTINGS].format;
+    for (enum format from = FORMAT_UNMARKED; from < FORMAT_NEWEST; from++)
+        if (str_eq(key, str_of(format_upgrade_mark(from))))
+            return from;
+    return 0;
 }
 
 /* Gets the clients of the stores that a backup contains; during an upgrade, the accounts store may
@@ -220,8 +223,8 @@ static void reply_settings(struct api_request *req)
         }
 
     const struct api_data_format *format = req->api->conf.data_format;
-    if (format->is_upgraded && !implies_upgraded(format->recorded))
-        kv_client_row_put(&rows, ROW_UPGRADED, STR("1"));
+    if (format->oldest < format->recorded) /* otherwise the format of the backup says so */
+        kv_client_row_put(&rows, str_of(format_upgrade_mark(format->oldest)), STR("1"));
 
     api_reply(req, 200, "application/octet-stream", buf_str(&rows));
     buf_deinit(&rows);
@@ -290,8 +293,8 @@ struct api_restore {
     uint64_t id;                 /* the ID of the request that began the restore */
     uint64_t route_max;          /* of the request that ends it */
     bool is_ending;              /* the client has sent all rows */
-    bool is_upgraded; /* api_data_format.is_upgraded of the cluster that took the backup */
-    unsigned unable_node_count; /* nodes that did not answer or do not support restores */
+    enum format oldest_format;   /* api_data_format.oldest of the cluster that took the backup */
+    unsigned unable_node_count;  /* nodes that did not answer or do not support restores */
 };
 
 static struct api_restore *restore_free(struct api_restore *r)
@@ -324,8 +327,7 @@ static void restore_step_done(void *arg, enum outcome outcome)
     bool has_ended =
         r->is_ending && outcome == OUTCOME_OK && !stores_restore_has_routes_left(r->stores);
     if (has_ended) {
-        if (r->is_upgraded)
-            req->api->conf.mark_upgraded(req->api->conf.arg);
+        req->api->conf.mark_upgraded(req->api->conf.arg, r->oldest_format);
         req->api->restore = restore_free(r);
     }
     snprintf(text, sizeof text, "{\"id\":\"%016llx\",\"maxContentLength\":%zu,\"ended\":%s}",
@@ -470,7 +472,7 @@ void api_restore_begin(struct api_request *req)
     api_restore_free(api);
     struct api_restore *r = api->restore = mem_new(sizeof *r);
     r->stores = stores;
-    r->is_upgraded = implies_upgraded(format);
+    r->oldest_format = format;
     r->request = req;
     r->id = req->id;
     api_peer_call_all(api, &(struct api_peer_request){.op = API_PEER_RESTORE}, on_node_answer,
@@ -498,8 +500,8 @@ static void restore_settings(struct api_restore *r, struct str rows)
     struct str key, value;
     bool is_valid = true;
     while (is_valid && kv_client_row_next(&rows, &key, &value)) {
-        if (str_eq(key, ROW_UPGRADED)) {
-            r->is_upgraded = true;
+        if (format_of_upgrade_mark(key) != 0) {
+            r->oldest_format = format_of_upgrade_mark(key);
             continue;
         }
         is_valid = key.n > 1 && memchr(setting_spaces, key.p[0], sizeof setting_spaces);

@@ -77,7 +77,8 @@ struct api_caller {
         *tenant;        /* the role applies only there; NULL: to the whole cluster */
     char who[512];      /* for the audit log */
     char name[256];     /* for the console */
-    char why[200];      /* a token of the identity provider was refused; empty: no */
+    char user[256];     /* for bans: the person, or the name of a token in the file; empty: none */
+    char why[200];      /* a valid token was refused; empty: no */
     bool is_undecided;  /* the key of that token may still come */
     bool is_from_proxy; /* the token is in the header, where a proxy puts it */
     bool has_session;   /* of the console */

@@ -68,7 +68,7 @@ static bool add_entry(struct level_listing *level, const struct codec_msg *m, bo
         api_put_text(&level->json, "branch", entry);
         buf_put_u8(&level->json, '}');
     } else {
-        api_put_retained(level->request->api, m, level->payload_max, &level->json);
+        api_put_retained(level->request, m, level->payload_max, &level->json);
     }
     level->after.n = 0;
     buf_put_str(&level->after, entry);

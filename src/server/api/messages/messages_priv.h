@@ -12,10 +12,10 @@ must_use bool api_param_payload_max(struct api_request *req, size_t *out);
 
 /* Adds a message to a list, as an open object.  payload_max 0: without its payload. */
 struct codec_msg;
-void api_put_message(const struct api *api, const struct codec_msg *m, const char *time_key,
+void api_put_message(const struct api_request *req, const struct codec_msg *m, const char *time_key,
                      size_t payload_max, struct buf *b);
 /* The same for a retained message, as a complete object. */
-void api_put_retained(const struct api *api, const struct codec_msg *m, size_t payload_max,
+void api_put_retained(const struct api_request *req, const struct codec_msg *m, size_t payload_max,
                       struct buf *b);
 
 /* ---- backlog.c ---- */

@@ -12,6 +12,9 @@
 #include "codec/mqtt.h"
 #include "codec/props_json.h"
 #include "codec/topic.h"
+#include "definition/dead_letter.h"
+#include "definition/publisher.h"
+#include "definition/queue.h"
 #include "net/loop.h"
 #include "stores/contents.h"
 
@@ -33,6 +36,11 @@ static const char *message_reject_reason(const struct broker_tenant *t, const st
     if (codec_topic_unsupported(m->topic)) {
         *out_status = 403;
         return codec_topic_unsupported(m->topic);
+    }
+    /* A message that an older version has let somebody forge there can still be cleared. */
+    if (broker_topic_is_reserved(m->topic) && !(m->is_retain && m->payload.n == 0)) {
+        *out_status = 403;
+        return "only the broker publishes below $SYS";
     }
     if (m->payload.n > (uint64_t)s->max_user_payload_bytes) {
         *out_status = 413;
@@ -88,10 +96,40 @@ static bool parse_properties(struct api_request *req, struct buf *out)
     return is_valid;
 }
 
+/* Replaces the properties that only the broker may write.  An import restores retained messages with their
+ * former publisher, so those of an admin of the cluster stay as they are. */
+static void set_reserved_properties(const struct api_request *req, const struct broker_tenant *t,
+                                    struct buf *props, struct codec_msg *m)
+{
+    const struct api_caller *caller = &req->caller;
+    if (m->is_retain && caller->role == API_ROLE_ADMIN && !caller->tenant)
+        return;
+
+    struct buf kept = {0};
+    if (str_has_prefix(m->topic, STR(DEFINITION_DEAD_PREFIX)))
+        definition_props_put_unreserved(&kept, m->props);
+    else
+        buf_put_str(&kept, m->props);
+
+    props->n = 0;
+    if (t->loop[0].settings->value.publisher_properties) {
+        const char *address = strstr(caller->who, " at ");
+        struct definition_publisher who = {.operator_name = str_of(caller->who),
+                                           .time_ms = api_wall_time(req->api) / USEC_MSEC};
+        if (address)
+            who.operator_name.n = (size_t)(address - caller->who);
+        definition_publisher_put(props, buf_str(&kept), &who);
+    } else {
+        buf_put_str(props, buf_str(&kept));
+    }
+    m->props = buf_str(props);
+    buf_deinit(&kept);
+}
+
 /* Reads the message of /pub or /retain, with its properties in props, and charges it to the rate
  * limit.  Returns its tenant.  On an error, sends the response and returns NULL. */
-static struct broker_tenant *parse_message(struct api_request *req, struct buf *props,
-                                           struct codec_msg *out)
+static struct broker_tenant *parse_message(struct api_request *req, bool is_retain,
+                                           struct buf *props, struct codec_msg *out)
 {
     struct str qos = api_param(req, "qos");
     uint64_t seconds;
@@ -100,6 +138,7 @@ static struct broker_tenant *parse_message(struct api_request *req, struct buf *
         return NULL;
     *out = (struct codec_msg){
         .topic = api_param(req, "topic"), .payload = http_body(req->http), .props = buf_str(props)};
+    out->is_retain = is_retain;
     out->publisher = req->dialect.publisher.view;
     out->hlc = hlc_of_ms(net_loop_time(req->api->conf.loop) / USEC_MSEC);
     /* codec_props_from_json writes this property first. */
@@ -128,6 +167,8 @@ static struct broker_tenant *parse_message(struct api_request *req, struct buf *
     }
     if (error)
         api_reply_text(req, status, error);
+    else
+        set_reserved_properties(req, t, props, out);
     return error ? NULL : t;
 }
 
@@ -151,7 +192,7 @@ void api_pub(struct api_request *req)
     if (api_header(req, "retain").n > 0) /* BifroMQ 2 had this header */
         api_warn(req, "the header retain has no effect: POST /retain stores a message");
 
-    struct broker_tenant *t = parse_message(req, &props, &m);
+    struct broker_tenant *t = parse_message(req, /*is_retain=*/false, &props, &m);
     if (t)
         must(broker_publish_for_tenant(req->api->conf.broker, /*here=*/0, t->name.view, &m,
                                        publish_done, req));
@@ -177,7 +218,8 @@ static void retain_put_done(void *arg, enum outcome o)
     mem_free(p);
 }
 
-static void retain_put(struct api_request *req, const struct broker_tenant *t, struct codec_msg *m)
+static void retain_put(struct api_request *req, const struct broker_tenant *t,
+                       const struct codec_msg *m)
 {
     if (!t->loop[0].settings->value.retain_enabled) {
         api_reply_text(req, 401, "RetainEnabled is false for this tenant");
@@ -190,7 +232,6 @@ static void retain_put(struct api_request *req, const struct broker_tenant *t, s
     struct retain_request *p = mem_new(sizeof *p);
     p->request = req;
     p->is_clear = m->payload.n == 0;
-    m->is_retain = true;
     struct stores_retain_rules rules = {.topic_max = t->limits.retained_max,
                                         .byte_max = t->limits.retained_bytes_max};
     stores_retain_put(api_stores_client(req->api), t->name.view, m, &rules, retain_put_done, p);
@@ -200,7 +241,7 @@ void api_retain_put(struct api_request *req)
 {
     struct codec_msg m;
     struct buf props = {0};
-    const struct broker_tenant *t = parse_message(req, &props, &m);
+    const struct broker_tenant *t = parse_message(req, /*is_retain=*/true, &props, &m);
     if (t)
         retain_put(req, t, &m);
     buf_deinit(&props);
@@ -230,7 +271,19 @@ bool api_param_payload_max(struct api_request *req, size_t *out)
     return true;
 }
 
-void api_put_message(const struct api *api, const struct codec_msg *m, const char *time_key,
+/* Without the setting, a publisher can write that property itself. */
+static void put_user(const struct api_request *req, const struct codec_msg *m, struct buf *b)
+{
+    struct str user = definition_publisher_user(m->props);
+    if (user.n == 0)
+        return;
+
+    const struct broker_tenant *t = api_tenant_find(req->api, api_param(req, "tenant_id"));
+    if (t && t->loop[0].settings->value.publisher_properties)
+        api_put_text(b, "userId", user);
+}
+
+void api_put_message(const struct api_request *req, const struct codec_msg *m, const char *time_key,
                      size_t payload_max, struct buf *b)
 {
     api_put_object(b, NULL);
@@ -238,11 +291,13 @@ void api_put_message(const struct api *api, const struct codec_msg *m, const cha
     api_put_number(b, "qos", m->qos);
     api_put_number(b, "bytes", m->payload.n);
     api_put_number(b, time_key,
-                   net_loop_to_wall_time(api->conf.loop, hlc_ms(m->hlc) * USEC_MSEC) / USEC_MSEC);
+                   net_loop_to_wall_time(req->api->conf.loop, hlc_ms(m->hlc) * USEC_MSEC) /
+                       USEC_MSEC);
     if (m->has_expiry)
         api_put_number(b, "expirySeconds", m->expiry_sec);
     if (m->publisher.n)
         api_put_text(b, "publisher", m->publisher);
+    put_user(req, m, b);
     if (payload_max > 0) {
         buf_put_u8(b, ',');
         codec_json_put_payload(b, m->payload, payload_max);
@@ -253,10 +308,10 @@ void api_put_message(const struct api *api, const struct codec_msg *m, const cha
     }
 }
 
-void api_put_retained(const struct api *api, const struct codec_msg *m, size_t payload_max,
+void api_put_retained(const struct api_request *req, const struct codec_msg *m, size_t payload_max,
                       struct buf *b)
 {
-    api_put_message(api, m, "retainedAt", payload_max, b);
+    api_put_message(req, m, "retainedAt", payload_max, b);
     buf_put_u8(b, '}');
 }
 
@@ -278,7 +333,7 @@ static void page_fetch_done(void *arg, const struct stores_retained *r)
 {
     struct retained_page *p = arg;
     for (size_t i = 0; i < r->msg_count && p->request->api; i++)
-        api_put_retained(p->request->api, &r->msg[i], p->payload_max, &p->json);
+        api_put_retained(p->request, &r->msg[i], p->payload_max, &p->json);
     p->count += r->msg_count;
     p->after.n = 0;
     buf_put_str(&p->after, r->after);

@@ -170,7 +170,7 @@ static void on_fetched(void *arg, const struct stores_fetched *f)
         struct codec_msg m = *f->delivery[i].msg;
         m.qos = f->delivery[i].qos;
         q->seq = f->delivery[i].seq;
-        api_put_message(q->request->api, &m, "publishedAt", q->payload_max, &q->json);
+        api_put_message(q->request, &m, "publishedAt", q->payload_max, &q->json);
         put_position(q, "position");
         if (m.is_retain)
             api_put_bool(&q->json, "retain", true);

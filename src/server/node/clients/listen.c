@@ -276,6 +276,7 @@ static int listener_open(struct node *n, const struct node_conf *c,
     struct broker_listen_conf conf = {
         .name = l->name[0] ? l->name : l->kind,
         .tenant = l->tenant,
+        .networks = l->networks,
         .auth = {.methods = parse_auth_methods(l->auth),
                  .tenant = parse_tenant_identity(l->tenant_identity),
                  .identity =

@@ -14,9 +14,9 @@
 #include "stores/accounts.h"
 
 /* After a power cut, the node does not know yet whether the operator has turned them off. */
-static bool keeps_former_defaults(const struct node *n)
+static enum format format_of_defaults(const struct node *n)
 {
-    return n->format.state.is_upgraded && n->tenants.are_loaded;
+    return n->tenants.are_loaded ? n->format.state.oldest : FORMAT_NEWEST;
 }
 
 static struct node_tenant_record record_of(const struct accounts_record *r)
@@ -39,8 +39,7 @@ static struct node_tenant_set *set_build(const struct node *n, const struct node
         record[count++] = (struct node_tenant_record){change->name, change->record, 0};
     struct node_tenant_set *set =
         node_tenant_set_new(files, node_conf_durability(n->conf), record, count);
-    if (keeps_former_defaults(n))
-        node_tenant_set_keep_former_defaults(set);
+    node_tenant_set_keep_former_defaults(set, format_of_defaults(n));
     mem_free(record);
     mem_free(found);
     return set;
@@ -69,6 +68,8 @@ static void tenant_put(struct node *n, const struct node_conf_tenant *t)
     session_settings_clamp(&value);
     struct broker_settings *s = broker_settings_new(&value);
     s->response_info = str_dup(str_of(t->response_info));
+    s->client_id_separator =
+        str_dup(str_of(t->client_id_separator[0] ? t->client_id_separator : ":"));
     s->login_name = str_dup(str_of(t->login_name));
     struct broker_tenant_limits limits = {
         .connection_max = (uint64_t)t->connection_max,
@@ -174,8 +175,7 @@ void node_tenants_update(void *arg)
         return;
 
     const struct node_tenant_set *set = n->tenants.set;
-    bool is_set_usable =
-        set && set->problems.n == 0 && set->keeps_former_defaults == keeps_former_defaults(n);
+    bool is_set_usable = set && set->problems.n == 0 && set->oldest_format == format_of_defaults(n);
     if (is_set_usable && drop_removed_records(n) && take_changed_records(n)) {
         n->tenants.version = version;
         stores_accounts_tenants_applied(n->stores, version);

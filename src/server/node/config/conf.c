@@ -435,11 +435,22 @@ static void check_no_tls(struct node_conf *c, const struct node_conf_listener *l
                             tls_key[i].key, l->kind);
 }
 
+static void check_ranges(struct node_conf *c, const struct node_conf_listener *l, const char *key,
+                         const char *list)
+{
+    struct net_cidr range;
+    for (struct str rest = str_of(list), one; rest.n && str_next(&rest, ',', &one);)
+        if (net_cidr_parse(one, &range))
+            node_conf_error(c, l->origin,
+                            "%s has \"%.*s\", but needs addresses or ranges like 10.0.0.0/8", key,
+                            STR_ARG(one));
+}
+
 static void check_listener(struct node_conf *c, const struct node_conf_listener *l)
 {
     bool is_tls = strcmp(l->kind, "tls") == 0 || strcmp(l->kind, "wss") == 0;
     bool is_path = strcmp(l->kind, "unix") == 0 || strcmp(l->kind, "systemd") == 0;
-    struct str host, all = str_of(l->proxy_from), one;
+    struct str host;
     uint16_t port;
     if (!is_path && net_address_split(str_of(l->address), &host, &port))
         node_conf_error(
@@ -468,13 +479,8 @@ static void check_listener(struct node_conf *c, const struct node_conf_listener 
             c, l->origin,
             "clientAuth is %s, but trustCertsFile is not set: it names the CA of the clients",
             l->client_auth);
-    while (all.n && str_next(&all, ',', &one)) {
-        struct net_cidr r;
-        if (net_cidr_parse(one, &r))
-            node_conf_error(c, l->origin,
-                            "proxyFrom has \"%.*s\", but needs addresses or ranges like 10.0.0.0/8",
-                            STR_ARG(one));
-    }
+    check_ranges(c, l, "proxyFrom", l->proxy_from);
+    check_ranges(c, l, "networks", l->networks);
     char *end;
     unsigned long mode = strtoul(l->unix_mode, &end, 8);
     if (*end || mode > 0777)

@@ -331,6 +331,7 @@ struct node_tenant_set *node_tenant_set_new(const struct node_conf *files, int d
 {
     struct node_tenant_set *set = mem_new(sizeof *set);
     set->durability = durability;
+    set->oldest_format = FORMAT_NEWEST;
     for (size_t i = 0; i < files->tenant_count; i++)
         section_read(set, &files->tenant[i]);
     if (count > 1) /* all nodes must settle a conflict in the same way */
@@ -345,13 +346,13 @@ struct node_tenant_set *node_tenant_set_new(const struct node_conf *files, int d
     return set;
 }
 
-void node_tenant_set_keep_former_defaults(struct node_tenant_set *set)
+void node_tenant_set_keep_former_defaults(struct node_tenant_set *set, enum format oldest_format)
 {
     const struct node_tenant_origin upgrade = {NODE_TENANT_UPGRADE, false};
     struct key k;
-    set->keeps_former_defaults = true;
+    set->oldest_format = oldest_format;
     for (size_t i = node_keys_tenant.count; key_at(i, &k); i++) {
-        int64_t former = session_settings_former_default(k.setting);
+        int64_t former = session_settings_former_default(k.setting, oldest_format);
         if (former == k.setting->value_default)
             continue;
 
@@ -406,8 +407,7 @@ static struct node_tenant_set *single_set_new(const struct node_tenant_set *set,
     struct node_tenant *t = single->tenant[0];
     settings_inherit(t, set->tenant[0]);
     settings_reconcile(single, t, set->durability);
-    if (set->keeps_former_defaults)
-        node_tenant_set_keep_former_defaults(single);
+    node_tenant_set_keep_former_defaults(single, set->oldest_format);
 
     bool has_free_names =
         is_name_free(set, t->value.name, former) && is_name_free(set, t->value.login_name, former);

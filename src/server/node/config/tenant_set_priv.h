@@ -42,8 +42,8 @@ struct node_tenant_set {
     size_t count, cap;
     struct map by_name, by_login_name;
     int durability;
-    bool keeps_former_defaults;
-    struct buf problems; /* one line for each value or tenant that was left out */
+    enum format oldest_format; /* the set has the defaults of its version */
+    struct buf problems;       /* one line for each value or tenant that was left out */
 };
 
 /* The result is valid whatever the records contain: another version may have written them, and the
@@ -54,7 +54,7 @@ struct node_tenant_set *node_tenant_set_new(const struct node_conf *files, int d
 struct node_tenant_set *node_tenant_set_free(struct node_tenant_set *set);
 
 /* Gives the settings that nobody has set their session_settings_former_default. */
-void node_tenant_set_keep_former_defaults(struct node_tenant_set *set);
+void node_tenant_set_keep_former_defaults(struct node_tenant_set *set, enum format oldest_format);
 
 /* Building a set takes time for each of its tenants. These two handle a record without that. They return
  * false, and change nothing, if the record may affect other tenants, or if there is any problem. */

@@ -44,10 +44,10 @@ void node_format_update(struct node *n, usec_t now);
 /* True if the switch is probably a moment away, so that the first clients should wait for it. */
 bool node_format_is_pending(const struct node *n, usec_t now);
 
-/* upgraded.c: sets format.state.is_upgraded. */
+/* upgraded.c: sets format.state.oldest. */
 void node_upgraded_open(struct node *n);
 void node_upgraded_update(struct node *n);
-void node_upgraded_mark(void *node);
+void node_upgraded_mark(void *node, enum format from);
 
 /* balancer.c: the balancers of plugins. Open them before kv starts, and stop them before it ends. */
 must_use int node_balancers_open(struct node *n); /* returns 0 or -errno */

@@ -1,7 +1,7 @@
-/* Remembers that the cluster began with a version before data format 6.
+/* Remembers the data format of the oldest version that the cluster has run.
  * SPDX-License-Identifier: Apache-2.0
  *
- * The clients of such a cluster may rely on defaults that have changed since, so it keeps them. All
+ * The clients of an upgraded cluster may rely on defaults that have changed since, so it keeps them. All
  * its nodes must agree, also those that join years later with an empty disk.
  *
  * The evidence is a data directory of an older version, a member that runs one, or the restore of a
@@ -13,40 +13,40 @@
 #include "node/data/data_priv.h"
 #include "stores/accounts.h"
 
-#define ROW_UPGRADED STR("upgraded") /* in CLUSTER_SPACE_SETTING */
-
-static bool has_row(const struct cluster_view *v)
+static bool has_row(const struct cluster_view *v, enum format from)
 {
-    return cluster_row_find(v, CLUSTER_SPACE_SETTING, ROW_UPGRADED, NULL) != NULL;
+    return cluster_row_find(v, CLUSTER_SPACE_SETTING, str_of(format_upgrade_mark(from)), NULL) !=
+           NULL;
 }
 
-static bool has_older_member(const struct cluster_view *v)
+static bool has_member_up_to(const struct cluster_view *v, enum format format)
 {
     const struct cluster_member *m;
     for (size_t i = 0; (m = cluster_member_at(v, i)) != NULL; i++)
-        if (m->state == CLUSTER_ST_ALIVE &&
-            m->version_max < format_needs[FORMAT_CAN_LIBRARY_SETTINGS].protocol)
+        if (m->state == CLUSTER_ST_ALIVE && m->version_max < format_protocol(format + 1))
             return true;
     return false;
 }
 
 void node_upgraded_open(struct node *n)
 {
-    n->format.state.is_upgraded = n->dir && engine_dir_is_upgraded(n->dir);
+    n->format.state.oldest = n->dir ? engine_dir_oldest_format(n->dir) : FORMAT_NEWEST;
 }
 
-void node_upgraded_mark(void *node)
+void node_upgraded_mark(void *node, enum format from)
 {
     struct node *n = node;
-    if (n->format.state.is_upgraded)
+    if (from < FORMAT_UNMARKED)
+        from = FORMAT_UNMARKED;
+    if (n->format.state.oldest <= from)
         return;
 
-    n->format.state.is_upgraded = true;
+    n->format.state.oldest = from;
     node_tenants_apply(n);
     if (n->cluster_view || !n->dir)
         return;
 
-    int r = engine_dir_mark_upgraded(n->dir);
+    int r = engine_dir_mark_upgraded(n->dir, from);
     if (r)
         log_line(n->log, LOG_LEVEL_ERROR, "node.format", "%s/NODE cannot be written: %s",
                  n->conf->data_dir, strerrordesc_np(-r));
@@ -62,8 +62,12 @@ void node_upgraded_update(struct node *n)
         return;
 
     struct cluster_view *v = n->cluster_view[0];
-    if (has_row(v) || has_older_member(v))
-        node_upgraded_mark(n);
-    if (n->format.state.is_upgraded && !has_row(v))
-        must(cluster_row_put(v, CLUSTER_SPACE_SETTING, ROW_UPGRADED, STR("1")));
+    for (enum format from = FORMAT_UNMARKED; from < n->format.state.oldest; from++)
+        if (has_row(v, from) || has_member_up_to(v, from))
+            node_upgraded_mark(n, from);
+
+    enum format oldest = n->format.state.oldest;
+    if (oldest < FORMAT_NEWEST && !has_row(v, oldest))
+        must(cluster_row_put(v, CLUSTER_SPACE_SETTING, str_of(format_upgrade_mark(oldest)),
+                             STR("1")));
 }

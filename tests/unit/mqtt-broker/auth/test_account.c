@@ -2,6 +2,7 @@
 #include "accounts/accounts_priv.h"
 #include "auth/account.h"
 #include "base/mem.h"
+#include "lib/acl.h"
 #include "unit/unit.h"
 
 static void free_now(void *arg, void *ptr, void (*fn)(void *ptr))
@@ -21,8 +22,7 @@ static void record_put(struct accounts_index *index, enum accounts_kind kind, co
 
 static bool may_read(const struct auth_account *a, const char *topic)
 {
-    return auth_acl_check(a->acl, STR("ann"), STR("c"), AUTH_ACL_READ, str_of(topic)) ==
-           AUTH_ACL_YES;
+    return acl_check(a->acl, STR("ann"), STR("c"), AUTH_ACL_READ, str_of(topic)) == AUTH_ACL_YES;
 }
 
 /* The result is cached until the user, its roles or the name change. */

@@ -243,6 +243,35 @@ START_TEST(acl_decides_filters)
 }
 END_TEST
 
+START_TEST(pattern_without_its_value_allows_nothing_and_denies_more)
+{
+    static const struct {
+        const char *user, *client, *topic;
+        bool want;
+    } c[] = {
+        {"ann", "c", "up/c/x", true},
+        {"ann", "c/cmd", "up/c/cmd/x", false},
+        {"c/cmd", "c/cmd", "up/c/cmd/x", true},
+        {"ann", "c", "cfg/lock/other", true},
+        {"ann", "c/cmd", "cfg/lock/other", false},
+        {"ann", "c/cmd", "cfg/name", true},
+        {"ann", "c", "cfg/own/ann", false},
+        {"ann", "c", "cfg/own/bob", true},
+        {"", "c", "cfg/own/bob", false},
+    };
+    struct auth_acl *acl = acl_parse("pattern write up/%c/#\npattern write cfg/#\npattern deny "
+                                     "cfg/lock/%c\npattern deny cfg/own/%u\n");
+    for (size_t i = 0; i < countof(c); i++) {
+        struct auth_acl_query q = {.user = str_of(c[i].user),
+                                   .client_id = str_of(c[i].client),
+                                   .topic = str_of(c[i].topic),
+                                   .action = AUTH_ACL_WRITE};
+        ck_assert_msg((auth_acl_decide(acl, &q) == AUTH_ACL_YES) == c[i].want, "case %zu", i);
+    }
+    auth_acl_free(acl);
+}
+END_TEST
+
 START_TEST(invalid_acl_names_the_line)
 {
     static const struct {
@@ -287,10 +316,9 @@ START_TEST(rules_agree_with_and_without_a_variable)
         buf_put_u8(&fixed, 0);
         buf_put_u8(&variable, 0);
         struct auth_acl *a = acl_parse((char *)fixed.p), *b = acl_parse((char *)variable.p);
-        ck_assert_msg(
-            auth_acl_check(a, STR(""), STR("plant-7"), AUTH_ACL_READ, buf_str(&topic)) ==
-                auth_acl_check(b, STR(""), STR("plant-7"), AUTH_ACL_READ, buf_str(&topic)),
-            "%s%.*s", (char *)fixed.p, (int)topic.n, (char *)topic.p);
+        ck_assert_msg(acl_check(a, STR(""), STR("plant-7"), AUTH_ACL_READ, buf_str(&topic)) ==
+                          acl_check(b, STR(""), STR("plant-7"), AUTH_ACL_READ, buf_str(&topic)),
+                      "%s%.*s", (char *)fixed.p, (int)topic.n, (char *)topic.p);
         auth_acl_free(a);
         auth_acl_free(b);
         buf_deinit(&fixed);
@@ -308,6 +336,7 @@ Suite *suite_acl(void)
     tcase_add_test(t, acl_agrees_with_mosquitto);
     tcase_add_test(t, acl_lines_that_mosquitto_rejects);
     tcase_add_test(t, acl_decides_filters);
+    tcase_add_test(t, pattern_without_its_value_allows_nothing_and_denies_more);
     tcase_add_test(t, invalid_acl_names_the_line);
     tcase_add_test(t, rules_agree_with_and_without_a_variable);
     suite_add_tcase(s, t);

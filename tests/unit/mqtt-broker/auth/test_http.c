@@ -297,8 +297,12 @@ START_TEST(emqx_rules_allow_no_more_than_they_say)
     for (size_t i = 0; i < countof(row); i++) {
         char error[AUTH_ACL_ERROR_MAX];
         struct auth_acl *acl = rules_parse(row[i].rules, error);
-        struct auth_acl_query q = {STR("u"),       STR("c"),   str_of(row[i].topic),
-                                   AUTH_ACL_WRITE, row[i].qos, row[i].is_retain};
+        struct auth_acl_query q = {.user = STR("u"),
+                                   .client_id = STR("c"),
+                                   .topic = str_of(row[i].topic),
+                                   .action = AUTH_ACL_WRITE,
+                                   .qos = row[i].qos,
+                                   .is_retain = row[i].is_retain};
         ck_assert_msg(acl != NULL, "%zu: %s", i, error);
         ck_assert_msg((auth_acl_decide(acl, &q) == AUTH_ACL_YES) == row[i].may_publish, "%zu", i);
         ck_assert_msg((auth_acl_coverage(acl, &q).cover == AUTH_ACL_ALL) == row[i].may_subscribe,

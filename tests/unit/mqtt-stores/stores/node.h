@@ -74,8 +74,8 @@ static inline void on_will(void *arg, unsigned l, const struct stores_will *will
     observed.will_loop = l;
     observed.will_id = will->id;
     str_copy(observed.will_topic, sizeof observed.will_topic, will->msg->topic);
-    str_copy(observed.will_user, sizeof observed.will_user, will->user);
-    str_copy(observed.will_address, sizeof observed.will_address, will->address);
+    str_copy(observed.will_user, sizeof observed.will_user, will->origin.user);
+    str_copy(observed.will_address, sizeof observed.will_address, will->origin.address);
 }
 
 static inline void turn(void)

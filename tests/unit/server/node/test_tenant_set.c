@@ -103,10 +103,10 @@ START_TEST(single_record_gives_the_same_tenant_as_a_new_set)
         changed};
     struct node_tenant_record all[] = {record[0], changed, record[1]};
     set = node_tenant_set_new(files, /*durability=*/1, record, 2);
-    node_tenant_set_keep_former_defaults(set);
+    node_tenant_set_keep_former_defaults(set, FORMAT_UNMARKED);
     struct node_tenant_set *whole =
         node_tenant_set_new(files, /*durability=*/1, all, str_eq(changed.name, STR("a")) ? 2 : 3);
-    node_tenant_set_keep_former_defaults(whole);
+    node_tenant_set_keep_former_defaults(whole, FORMAT_UNMARKED);
 
     bool is_taken = node_tenant_set_take(set, files, &changed);
     ck_assert_int_eq(is_taken, _i < 3);
