@@ -160,6 +160,12 @@ const struct dist_group *dist_filter_groups(const struct dist_filter *f)
     return groups != NULL ? atomic_load_explicit(&groups->first, memory_order_acquire) : NULL;
 }
 
+uint32_t dist_filter_group_count(const struct dist_filter *f)
+{
+    const struct dist_groups *groups = groups_of(f);
+    return groups != NULL ? atomic_load_explicit(&groups->count, memory_order_relaxed) : 0;
+}
+
 static uint64_t group_hash(const struct dist_index *index, enum dist_share share, struct str name)
 {
     return hash_str(name, index->conf.seed + share);
@@ -207,6 +213,7 @@ void dist_group_add(struct dist_index *index, struct dist_filter *f, const struc
         entry_of(next)->prev = entry;
     atomic_init(&g->next, next);
     atomic_store_explicit(&groups->first, g, memory_order_release);
+    atomic_fetch_add_explicit(&groups->count, 1, memory_order_relaxed);
     dist_slots_put(index, &groups->by_name, group_hash(index, r->share, r->group), entry,
                    offsetof(struct group_entry, hash));
 }
@@ -238,6 +245,7 @@ void dist_group_del(struct dist_index *index, struct dist_filter *f, struct dist
     atomic_store_explicit(entry->prev != NULL ? &group_of(entry->prev)->next : &groups->first, next,
                           memory_order_release);
     dist_slots_replace(&groups->by_name, entry->hash, entry, NULL);
+    atomic_fetch_sub_explicit(&groups->count, 1, memory_order_relaxed);
 
     dist_receiver_retire(index, last_member);
     dist_index_retire(index, entry, entry_free);

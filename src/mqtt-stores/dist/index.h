@@ -241,6 +241,7 @@ const struct dist_node *dist_filter_first_node(const struct dist_filter *f);
 const struct dist_receiver *dist_filter_receivers(const struct dist_filter *f);
 
 uint32_t dist_filter_receiver_count(const struct dist_filter *f);
+uint32_t dist_filter_group_count(const struct dist_filter *f);
 
 /* The one of them with the identity of this route, or NULL. The time does not depend on their number. */
 const struct dist_receiver *dist_filter_receiver_find(const struct dist_index *index,

@@ -56,6 +56,7 @@ struct dist_slots {
 struct dist_groups {
     struct dist_group *_Atomic first;
     struct dist_slots by_name;
+    _Atomic uint32_t count;
 };
 
 /* Data that few filters need: several routes, persistent receivers and groups. */

@@ -1,7 +1,7 @@
 /* Estimates the receivers of a message.
  *
- * The index counts the receivers of each filter. A node without the whole index remembers what the other
- * nodes have found for the latest topics with many receivers.
+ * The index counts the receivers and shared subscriptions of each filter. A node without the whole index
+ * remembers what the other nodes have found for the latest topics with many receivers.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/estimate_priv.h"
@@ -32,7 +32,8 @@ size_t broker_estimate_receivers(const struct broker_publishing *p)
     size_t count = 0;
     dist_index_match(p->loop->routes, p->tenant->name.view, p->msg->topic, match);
     for (size_t i = 0; i < match->count; i++)
-        count += dist_filter_receiver_count(match->filter[i]);
+        count += dist_filter_receiver_count(match->filter[i]) +
+                 dist_filter_group_count(match->filter[i]);
     return count;
 }
 
