@@ -119,6 +119,18 @@ def test_small_tenant_stores_although_another_has_exceeded_the_budget(w):
     assert_stores(n, "blue", "meter")
 
 
+def test_large_messages_for_connected_clients_stop_beyond_the_stored_bytes(w):
+    n, = two_tenants(w, of_red='maxStoredBytes = "1M";')
+    publisher, reasons = login(n, "red", "x"), []
+    for number in range(8):
+        device = join(n, "red", "device%d" % number, "firmware%d" % number)
+        device.acks = False
+        reasons.append(publisher.publish("firmware%d" % number, "x" * 500000, 1))
+
+    assert reasons == [0] * 3 + [QUOTA_EXCEEDED] * 5, reasons
+    assert publisher.publish("firmware7", "a command", 1) == 0
+
+
 def test_tenant_stops_at_its_stored_bytes(w):
     n, = two_tenants(w)
     checked_output(ctl(w, n, "tenant", "set", "red", "maxStoredBytes=1MiB"))

@@ -10,6 +10,8 @@
 
 /* The disk budget does not stop a connected client with so few bytes: it takes them at once. */
 #define CAUGHT_UP_BYTES 65536u
+#define EXCESS_DIVISOR                                                                             \
+    4u /* of the budget: a tenant so far beyond it passes only with small messages */
 /* Messages that nobody can repeat may exceed the limit of a queue by the larger one of these. */
 #define RESERVE_DIVISOR 8u
 #define RESERVE_BYTES_MIN (1u << 20)
@@ -90,14 +92,18 @@ static bool is_caught_up(const struct inbox_session *s, const struct inbox_need 
     if (!inbox_session_is_connected(s) || bytes >= CAUGHT_UP_BYTES)
         return false;
 
-    uint64_t of_groups = groups_bytes(s, need);
-    if (of_groups < CAUGHT_UP_BYTES)
-        return true;
-
     uint64_t budget = need->disk_max;
     if (budget == 0 || (need->tenant_bytes_max != 0 && need->tenant_bytes_max < budget))
         budget = need->tenant_bytes_max;
-    return of_groups < budget / TENANT_DISK_FACTOR ||
+
+    /* A client can take megabytes into one session after the other, and leave without acknowledging them. */
+    bool is_far_beyond =
+        has_tenant_share(need) && tenant_bytes(s, need) > budget + budget / EXCESS_DIVISOR;
+    if (is_far_beyond && need->size > CAUGHT_UP_BYTES)
+        return false;
+
+    uint64_t of_groups = groups_bytes(s, need);
+    return of_groups < CAUGHT_UP_BYTES || of_groups < budget / TENANT_DISK_FACTOR ||
            of_groups / CAUGHT_UP_GROUPS_DISK_FACTOR + need->size < left;
 }
 
