@@ -13,7 +13,7 @@ from clients import PERSISTENT, assert_delivered, connected_to, small_buffer_cli
 from clusters import pause, wait_three_voters
 from fleets import store_fleet
 from logs import log_of
-from mqtt import PUBACK, Client, text, varint
+from mqtt import PUBACK, PUBREC, Client, text, varint
 from names import topic
 from nodes import rss
 from waiting import CLUSTER_TIMEOUT, assert_equal, retry
@@ -124,6 +124,30 @@ def test_client_that_does_not_read_its_answers_gives_way(w):
     assert "tenant greedy" in what and "pinger" in what, what
     neighbour.nothing()
     assert_served(n.greedy)
+
+
+@slow("must end within the 5 s after which such a client has stalled")
+def test_client_that_is_behind_with_its_feed_is_read_while_its_tenant_is_full(w):
+    n, metric = two_tenants(w, "256M", 'maxMemory = "2M";')
+    feed, machine, dashboards = connected_to(n.greedy), connected_to(n.greedy), [small_buffer_client(n.greedy) for _ in range(6)]
+    machine.subscribe(("commands", 0))
+    for dashboard in dashboards:
+        dashboard.connect("")
+        dashboard.subscribe(("feed", 0))
+
+    def feed_some():
+        for _ in range(50):
+            feed.publish("feed", "x" * 2000)
+        feed.publish("commands", "fed")
+        assert machine.message() == ("commands", "fed")
+
+    while metric("mqtt_memory_slowed_count_total") == 0:
+        feed_some()
+    for _ in range(4):
+        feed_some()
+
+    dashboards[0].publish("commands", "stop")
+    assert machine.message() == ("commands", "stop")
 
 
 def test_pictures_on_their_way_to_other_nodes_count(w):
@@ -408,6 +432,21 @@ def test_will_and_qos_2_reach_thousands_of_groups_once(w):
     assert_equal(collections.Counter(received), {"first": 2, "second": count, will: count})
     assert received[0] == "first"
     worker.nothing()
+
+
+def test_qos_2_for_thousands_of_groups_waits_at_the_gate(w):
+    n, _ = metrics_node(w, 'memory_max = "32M";\n')
+    worker = connected_to(n.port, 5, cid="worker", **PERSISTENT)
+    worker.subscribe(*[("$share/g%d/jobs" % number, 2) for number in range(5000)])
+    worker.disconnect(wait=True)
+
+    devices = [connected_to(n.port, 5, cid="device%d" % number, **PERSISTENT) for number in range(200)]
+    with growth_below(w, n, 300):
+        for device in devices:
+            for _ in range(5):
+                device.publish("jobs", "x", 2, wait=False)
+        devices[0].expect(PUBREC, CLUSTER_TIMEOUT)
+        assert_served(n.port)
 
 
 def test_wills_that_have_waited_arrive_once(w):

@@ -245,8 +245,12 @@ void broker_limit_refuse_login(struct broker_conn *c)
 
 /* ---- input ---- */
 
-static bool has_room_for_packet(const struct budget *b, size_t len)
+static bool has_room_for_packet(const struct broker_conn *c, const struct budget *b, size_t len)
 {
+    /* Cameras behind a narrow link would take all room, also that of packets which stay on this node. */
+    if (c->admit.had_transfer)
+        return budget_has_spare(b, len + budget_limit(b) / 4);
+
     uint64_t free_bytes = usec_until(budget_used(b), budget_limit(b));
     return budget_has_spare(b, len) || len <= free_bytes / SMALL_PACKET_DIVISOR;
 }
@@ -256,7 +260,7 @@ static bool process_has_room_for_packet(const struct broker_conn *c, size_t len)
 {
     const struct budget *all = &c->loop->broker->memory;
     uint64_t free_bytes = usec_until(budget_used(all), budget_limit(all));
-    return has_room_for_packet(all, len) || (is_light(c) && len <= free_bytes / 2);
+    return has_room_for_packet(c, all, len) || (is_light(c) && len <= free_bytes / 2);
 }
 
 /* Packets that are admitted can all be completed. If all connections read on, each would hold a part of
@@ -265,7 +269,7 @@ bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len)
 {
     struct broker_tenant *t = c->tenant;
     bool process_has_room = process_has_room_for_packet(c, len);
-    bool has_room = process_has_room && has_room_for_packet(&t->memory, len);
+    bool has_room = process_has_room && has_room_for_packet(c, &t->memory, len);
 
     /* One packet may be larger than all the room that a budget ever has. */
     bool is_alone = atomic_load_explicit(&t->large_packet_count, memory_order_relaxed) == 0;
@@ -277,6 +281,7 @@ bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len)
     if (!has_room)
         broker_shortage_watch(c->loop);
     c->admit.is_in_large_packet = true;
+    c->admit.had_transfer = false;
     atomic_fetch_add_explicit(&t->large_packet_count, 1, memory_order_relaxed);
     return true;
 }
@@ -289,16 +294,51 @@ void broker_limit_end_large_packet(struct broker_conn *c)
     atomic_fetch_sub_explicit(&c->tenant->large_packet_count, 1, memory_order_relaxed);
 }
 
-void broker_limit_keep_large_packet(struct broker_tenant *t, size_t len)
+void broker_limit_keep_message(struct broker_tenant *t, struct broker_conn *c, size_t len)
 {
     budget_force_charge(&t->memory, len);
-    atomic_fetch_add_explicit(&t->large_packet_count, 1, memory_order_relaxed);
+    if (c) {
+        c->admit.kept_kib += (uint32_t)(len >> 10);
+        broker_shortage_check(c);
+    }
 }
 
-void broker_limit_release_large_packet(struct broker_tenant *t, size_t len)
+void broker_limit_release_message(struct broker_tenant *t, struct broker_conn *c, size_t len)
 {
     budget_return(&t->memory, len);
+    if (c)
+        c->admit.kept_kib -= (uint32_t)(len >> 10);
+}
+
+void broker_limit_begin_transfer(struct broker_tenant *t, struct broker_conn *c)
+{
+    atomic_fetch_add_explicit(&t->large_packet_count, 1, memory_order_relaxed);
+    if (c)
+        c->admit.had_transfer = true;
+}
+
+void broker_limit_end_transfer(struct broker_tenant *t)
+{
     atomic_fetch_sub_explicit(&t->large_packet_count, 1, memory_order_relaxed);
+}
+
+/* Deliveries stop at their own limit, so what is added above it are answers. */
+void broker_limit_note_answers(struct broker_conn *c, size_t unread_before)
+{
+    size_t unread = net_stream_out_len(c->stream);
+    size_t deliveries_max = c->listener->out_bytes_max >> (2 * c->loop->pressure);
+    if (likely(unread <= deliveries_max)) {
+        c->admit.answer_bytes = 0;
+        return;
+    }
+
+    size_t added = usec_until(usec_max(unread_before, deliveries_max), unread);
+    c->admit.answer_bytes = (uint32_t)usec_min(c->admit.answer_bytes + added, UINT32_MAX);
+}
+
+size_t broker_limit_answer_bytes(const struct broker_conn *c)
+{
+    return c->admit.answer_bytes;
 }
 
 /* The bytes to read between two charges of a rate. 1 charges after every packet. */

@@ -57,9 +57,18 @@ bool broker_limit_may_keep(const struct broker_conn *c, uint64_t bytes);
 must_use bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len);
 /* Does nothing if no such packet has begun. */
 void broker_limit_end_large_packet(struct broker_conn *c);
-/* A copy of a packet stays in memory after it was read. Further large packets wait for it likewise. */
-void broker_limit_keep_large_packet(struct broker_tenant *t, size_t len);
-void broker_limit_release_large_packet(struct broker_tenant *t, size_t len);
+
+/* Call it after packets of an open connection were handled, with the length of its output before. */
+void broker_limit_note_answers(struct broker_conn *c, size_t unread_before);
+/* What the packets of c have added to its output since that was last short. */
+size_t broker_limit_answer_bytes(const struct broker_conn *c);
+
+/* A message stays in memory, where no gate limits it. c: its publisher, or NULL. */
+void broker_limit_keep_message(struct broker_tenant *t, struct broker_conn *c, size_t len);
+void broker_limit_release_message(struct broker_tenant *t, struct broker_conn *c, size_t len);
+/* A large message is on its way to other nodes. Further ones wait as if it were still being read. */
+void broker_limit_begin_transfer(struct broker_tenant *t, struct broker_conn *c);
+void broker_limit_end_transfer(struct broker_tenant *t);
 
 /* The number of bytes of c after which broker_limit_charge_read must be called before reading
  * on. */

@@ -27,17 +27,23 @@ struct broker_admit_conn {
     uint64_t allowed_topic_hash;  /* of the last topic that the rules allowed for publishing */
     uint64_t bans_version;        /* when the bans were last checked */
     struct broker_conn_account *account; /* NULL: anonymous */
+    uint32_t kept_kib;                   /* of broker_limit_keep_message */
+    uint32_t answer_bytes;               /* of broker_limit_note_answers */
     uint32_t acl_version;                /* of the loop, when the subscriptions were last checked */
     uint8_t exceeded;        /* enum broker_limit: the one that refuses this connection */
     bool is_in_large_packet; /* it counts in large_packet_count of its tenant */
+    bool had_transfer;       /* its last large packet went to other nodes */
 };
+
+#define BROKER_FORMER_FILES_MAX 256
 
 struct broker_admit_loop {
     struct map tenants; /* by the names that logins use (join.c) */
     struct map users;   /* user_conns.c */
     struct list rehashes;
     size_t rehash_bytes;
-    usec_t slip_quiet_until, slash_quiet_until; /* no such warning before (advice.c) */
+    uint64_t former_files[BROKER_FORMER_FILES_MAX]; /* their auth_files_digest, the latest first */
+    usec_t slip_quiet_until, slash_quiet_until;     /* no such warning before (advice.c) */
 };
 
 /* Of shortage.c. Loop 0 writes it, and all loops use the atomic fields. */

@@ -474,9 +474,11 @@ static void search_held_input(struct broker_conn *c)
     }
 
     bool has_new_input = net_stream_prefetch(c->stream) > 0;
+    size_t unread = net_stream_out_len(c->stream);
     if (!handle_overtaking(c, broker_overtake_next_answer))
         return;
 
+    broker_limit_note_answers(c, unread);
     plan_search(c);
     if (has_new_input)
         search_again_soon(c);
@@ -576,12 +578,13 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
 {
     struct broker_conn *c = arg;
     usec_t began = net_loop_turn_usec(c->loop->net);
-    (void)s;
     broker_input_end_packet(c);
     if (broker_input_must_pause(c, began))
         return 0;
 
-    size_t used = handle_packets(c, p, n, began);
+    size_t unread = net_stream_out_len(s), used = handle_packets(c, p, n, began);
+    if (c->is_open)
+        broker_limit_note_answers(c, unread);
 
     /* The clock advances in steps, so it samples the clients in proportion to their time. */
     usec_t spent = net_loop_turn_usec(c->loop->net) - began;

@@ -19,7 +19,7 @@
 
 /* Deliveries stop far below. A program may send millions of messages before it reads the first PUBACK. */
 #define UNREAD_BYTES_MAX ((size_t)16 << 20)
-/* The same while memory is short, and while it is full. Deliveries shrink likewise. */
+/* The same while memory is short, and while it is full. */
 #define UNREAD_BYTES_SHORT ((size_t)256 << 10)
 #define UNREAD_BYTES_MIN ((size_t)32 << 10)
 #define LARGE_PACKET_BYTES ((size_t)32 << 10)
@@ -90,11 +90,14 @@ bool broker_input_has_unread_answers(struct broker_conn *c)
     /* Large payloads are not in this buffer. */
     size_t bytes = usec_min(net_stream_out(c->stream)->n, net_stream_out_len(c->stream));
     enum broker_pressure pressure = broker_limit_pressure_of(c);
-    if (pressure == BROKER_PRESSURE_FULL)
-        return bytes >= UNREAD_BYTES_MIN;
-    if (pressure == BROKER_PRESSURE_SHED)
-        return bytes >= UNREAD_BYTES_SHORT;
-    return bytes >= c->listener->out_bytes_max + UNREAD_BYTES_MAX;
+    if (pressure < BROKER_PRESSURE_SHED)
+        return bytes >= c->listener->out_bytes_max + UNREAD_BYTES_MAX;
+
+    /* A dashboard that is behind with its feed has much output too, but its commands must be read. Answers
+     * that come from the stores are not counted, so the sum has a bound as well. */
+    size_t answers = usec_min(broker_limit_answer_bytes(c), bytes);
+    return answers >= (pressure == BROKER_PRESSURE_FULL ? UNREAD_BYTES_MIN : UNREAD_BYTES_SHORT) ||
+           bytes >= c->listener->out_bytes_max + UNREAD_BYTES_SHORT;
 }
 
 bool broker_input_must_pause(struct broker_conn *c, usec_t began)

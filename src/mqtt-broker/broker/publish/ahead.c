@@ -80,7 +80,8 @@ bool broker_ahead_start(struct broker_publishing *p, broker_room_answered *answe
     a->waiting = w;
     a->answered = answered;
     a->charged_bytes = w->msg->payload.n;
-    broker_limit_keep_large_packet(w->tenant, a->charged_bytes);
+    broker_limit_keep_message(w->tenant, w->publisher, a->charged_bytes);
+    broker_limit_begin_transfer(w->tenant, w->publisher);
     a->parcel = stores_places_send(&places, w->msg->payload, on_arrived, a);
     return true;
 }
@@ -91,12 +92,22 @@ bool broker_ahead_is_full(const struct broker_conn *c)
                                           c->publish.queues->receiving_count >= BEHIND_COUNT_MAX);
 }
 
+void broker_ahead_end_charge(struct broker_ahead *a)
+{
+    if (!a || a->charged_bytes == 0)
+        return;
+
+    broker_limit_release_message(a->waiting->tenant, a->waiting->publisher, a->charged_bytes);
+    broker_limit_end_transfer(a->waiting->tenant);
+    a->charged_bytes = 0;
+}
+
 void broker_ahead_free(struct broker_ahead *a)
 {
     if (!a)
         return;
 
-    broker_limit_release_large_packet(a->waiting->tenant, a->charged_bytes);
+    broker_ahead_end_charge(a);
     cluster_parcel_free(a->parcel);
     mem_free(a);
 }

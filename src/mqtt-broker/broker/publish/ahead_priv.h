@@ -24,5 +24,7 @@ static inline bool broker_ahead_is_sending(const struct broker_conn *c)
 /* Tells whether its next PUBLISH must stay unread. */
 bool broker_ahead_is_full(const struct broker_conn *c);
 
+/* The message waits for a full queue, and is charged there. Accepts NULL. */
+void broker_ahead_end_charge(struct broker_ahead *a);
 /* The publish has ended. Accepts NULL. */
 void broker_ahead_free(struct broker_ahead *a);

@@ -14,9 +14,11 @@
 #include "broker/publish/room_priv.h"
 
 #include "base/hash.h"
+#include "broker/admit/limit_priv.h"
 #include "broker/admit/shortage_priv.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/publish/admission_priv.h"
+#include "broker/publish/ahead_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/report/failing_priv.h"
@@ -97,7 +99,7 @@ static void line_leave(struct question *q, enum broker_result result)
     list_del(&q->in_line);
     list_del(&q->in_review);
     list_del(&q->in_conn);
-    budget_return(&c->tenant->memory, q->size);
+    broker_limit_release_message(c->tenant, c, q->size);
 
     if (!broker_room_is_waiting(c))
         broker_conn_resume_reading(c);
@@ -199,7 +201,8 @@ static void line_join(struct question *q)
     list_push_back(&line->questions, &q->in_line);
     list_push_back(&line->review, &q->in_review);
     list_push_back(waits, &q->in_conn);
-    budget_force_charge(&c->tenant->memory, q->size);
+    broker_ahead_end_charge(q->waiting->ahead);
+    broker_limit_keep_message(c->tenant, c, q->size);
 }
 
 bool broker_room_has_memory(const struct broker_conn *c)
@@ -228,7 +231,7 @@ void broker_room_deinit(struct broker_loop *l)
     for (struct line *line; at = 0, (line = map_next(&l->publish.room_lines, &at)) != NULL;) {
         list_pop_each (q, &line->questions, struct question, in_line) {
             list_del(&q->in_conn);
-            budget_return(&line->tenant->memory, q->size);
+            broker_limit_release_message(line->tenant, /*c=*/NULL, q->size);
             mem_free(q);
         }
         line_free(line);
