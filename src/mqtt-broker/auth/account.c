@@ -140,10 +140,10 @@ void auth_account_deinit(struct auth_account *a)
     a->acl = auth_acl_free(a->acl);
 }
 
-uint64_t auth_account_password_digest(const struct auth_account *a)
+uint64_t auth_password_digest(struct str hash)
 {
     char scratch[CRYPTO_SUCCESSOR_ID_MAX];
-    return hash_str(crypto_hash_identity(buf_str(&a->hash), scratch), 0);
+    return hash_str(crypto_hash_identity(hash, scratch), 0) | 1;
 }
 
 void auth_account_hash_put(const struct accounts_record *user, struct buf *out)

@@ -34,7 +34,7 @@ must_use bool auth_account_read(const struct accounts_index *x, struct str user,
                                 struct auth_account *a);
 void auth_account_deinit(struct auth_account *a);
 /* Changes with the password, but not when the cluster replaces a weak hash. */
-uint64_t auth_account_password_digest(const struct auth_account *a);
+uint64_t auth_password_digest(struct str hash);
 /* Appends the password hash in the record of a user, if it has one. */
 void auth_account_hash_put(const struct accounts_record *user, struct buf *out);
 

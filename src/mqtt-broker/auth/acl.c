@@ -438,11 +438,13 @@ static bool rule_iter_accept(struct rule_iter *iter, const struct rule *r)
         return true;
 
     bool is_deny = r->access & ACCESS_DENY;
-    if (!iter->has_plain_names || (r->needs_client_id && !iter->fills_client)) {
+    if (!iter->has_plain_names) {
         iter->has_skipped_pattern = true;
         return is_deny;
     }
-    return is_deny || !r->needs_user || iter->fills_user;
+    bool lacks_value =
+        (r->needs_user && !iter->fills_user) || (r->needs_client_id && !iter->fills_client);
+    return is_deny || !lacks_value;
 }
 
 /* The next rule for this client; NULL: no further rule. */

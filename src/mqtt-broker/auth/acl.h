@@ -69,7 +69,7 @@ enum auth_acl_verdict {
     AUTH_ACL_NO,
     AUTH_ACL_YES,
     /* The rules of the user do not decide, and patterns cannot be applied to a user name or client
-     * identifier that contains + or #, or to an identifier with /. */
+     * identifier that contains + or #. */
     AUTH_ACL_ERROR,
     AUTH_ACL_UNMATCHED, /* no rule is about this topic */
 };

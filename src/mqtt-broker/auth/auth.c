@@ -301,9 +301,14 @@ bool auth_has_user(const struct auth_files *f, struct str user)
     return auth_hash_find(f, user).n > 0;
 }
 
-bool auth_lacks_user(const struct auth_files *f, struct str user)
+bool auth_files_have_passwords(const struct auth_files *f)
 {
-    return f && f->has_password_file && !auth_has_user(f, user);
+    return f && f->has_password_file;
+}
+
+uint64_t auth_files_digest(const struct auth_files *f)
+{
+    return f ? f->sum[AUTH_USERS][0] ^ f->sum[AUTH_RULES][1] : 0;
 }
 
 const struct auth_password *auth_files_passwords(const struct auth_files *f, size_t *out_count)

@@ -100,8 +100,11 @@ struct auth_cost auth_cost_estimate(const struct auth_files *f, const struct acc
 /* Tells whether the password file has a hash for this user. */
 bool auth_has_user(const struct auth_files *f, struct str user);
 
-/* Tells whether there is a password file, and it has no hash for this user. Accepts NULL. */
-bool auth_lacks_user(const struct auth_files *f, struct str user);
+/* Tells whether there is a password file. Accepts NULL. */
+bool auth_files_have_passwords(const struct auth_files *f);
+
+/* The same at all nodes that have the same password file and ACL files. Accepts NULL. */
+uint64_t auth_files_digest(const struct auth_files *f);
 
 /* The access rules of a tenant; NULL: everything is allowed. */
 const struct auth_acl *auth_acl_find(const struct auth_files *f, struct str tenant);

@@ -1,6 +1,8 @@
 /* Implements standing.h.  SPDX-License-Identifier: Apache-2.0 */
 #include "auth/standing.h"
 
+#include "auth/auth_priv.h"
+
 struct ban_search {
     const struct accounts_index *index;
     const struct auth_subject *subject;
@@ -24,7 +26,9 @@ static bool has_ban(struct ban_search *search, enum auth_ban kind, struct str na
 
     /* Otherwise a stolen token with the role operate could lock all admins out. */
     enum auth_rank rank = auth_ban_rank(ban);
-    return rank == AUTH_RANK_NONE || rank >= search->subject->rank;
+    if (rank == AUTH_RANK_NONE) /* an older version has set it, where it did not concern tokens */
+        return !search->subject->is_label;
+    return rank >= search->subject->rank;
 }
 
 static bool has_ban_of_address(struct ban_search *search, const struct net_address *address)
@@ -79,7 +83,8 @@ enum auth_standing auth_standing_of_account(const struct auth_subject *s,
         return AUTH_REMOVED;
     if (account && account->is_disabled)
         return AUTH_DISABLED;
-    if (account && s->was_user && auth_account_password_digest(account) != s->password_digest)
+    if (account && s->password_digest != 0 &&
+        auth_password_digest(buf_str(&account->hash)) != s->password_digest)
         return AUTH_HAS_OTHER_PASSWORD;
 
     if (account && !is_in_each_list(s->address, buf_str(&account->networks)))
@@ -87,6 +92,22 @@ enum auth_standing auth_standing_of_account(const struct auth_subject *s,
     if (s->roles && !is_in_each_list(s->address, buf_str(&s->roles->networks)))
         return AUTH_OUTSIDE_NETWORKS;
     return AUTH_ADMITTED;
+}
+
+uint64_t auth_standing_digest_in_file(const struct auth_files *f, struct str user)
+{
+    return auth_files_have_passwords(f) && auth_has_user(f, user)
+               ? auth_password_digest(auth_hash_find(f, user))
+               : 0;
+}
+
+enum auth_standing auth_standing_in_file(const struct auth_files *f, struct str user,
+                                         uint64_t password_digest)
+{
+    uint64_t present = auth_standing_digest_in_file(f, user);
+    if (!auth_files_have_passwords(f) || present == password_digest)
+        return AUTH_ADMITTED;
+    return present == 0 ? AUTH_REMOVED : AUTH_HAS_OTHER_PASSWORD;
 }
 
 enum auth_standing auth_standing_of(const struct accounts_index *index,
@@ -97,6 +118,8 @@ enum auth_standing auth_standing_of(const struct accounts_index *index,
         return AUTH_BANNED;
 
     bool is_known = auth_account_read(index, s->user, account);
+    if (is_known && s->is_label && !account->is_operator)
+        is_known = false;
     return auth_standing_of_account(s, is_known ? account : NULL);
 }
 

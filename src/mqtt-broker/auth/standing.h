@@ -27,9 +27,11 @@ struct auth_subject {
     const struct auth_token_roles *roles; /* NULL: its login has named none */
     enum auth_rank rank;
     bool is_operator; /* bans of addresses are only about clients */
-    /* It was a user of the cluster at its login, with this auth_account_password_digest. */
-    bool was_user;
-    uint64_t password_digest;
+    bool
+        is_label; /* `user` is the name of a token in the file, which a device may have by chance */
+    bool was_user; /* of the cluster, at its login */
+    uint64_t
+        password_digest; /* of its user in the cluster or the password file at that time; 0: none */
 };
 
 /* The two halves of the decision, for callers that know what has changed. account: NULL if the cluster has no
@@ -43,6 +45,13 @@ enum auth_standing auth_standing_of_account(const struct auth_subject *s,
 enum auth_standing auth_standing_of(const struct accounts_index *index,
                                     const struct auth_subject *s, uint64_t now_ms,
                                     struct auth_account *account);
+
+/* For a user whom the password file has admitted, and whom the cluster does not have. */
+struct auth_files;
+enum auth_standing auth_standing_in_file(const struct auth_files *f, struct str user,
+                                         uint64_t password_digest);
+/* That digest; 0 if the file lacks the user. */
+uint64_t auth_standing_digest_in_file(const struct auth_files *f, struct str user);
 
 /* The reason for a log line or an answer. */
 const char *auth_standing_text(enum auth_standing standing);

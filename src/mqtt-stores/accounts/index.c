@@ -45,7 +45,7 @@ struct accounts_index {
     _Atomic uint64_t changed_user[ACCOUNTS_RECENT_USERS]; /* by the version before the change */
     _Atomic uint64_t banned_lengths[2]; /* a bit for each prefix length that a ban has had */
     _Atomic uint64_t barrier;
-    uint64_t digest;
+    _Atomic uint64_t digest;
 };
 
 /* Returns an empty table that `count` items fill at most by half. */

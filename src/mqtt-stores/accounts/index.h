@@ -47,5 +47,5 @@ bool accounts_index_may_ban_length(const struct accounts_index *index, unsigned 
 size_t accounts_index_count(const struct accounts_index *index, enum accounts_kind kind);
 /* The barrier of the last accounts_command_barrier that this node has applied. */
 uint64_t accounts_index_barrier(const struct accounts_index *index);
-/* Equal records have equal digests. Call it on the loop that writes. */
+/* Equal records have equal digests. */
 uint64_t accounts_index_digest(const struct accounts_index *index);

@@ -154,3 +154,16 @@ enum accounts_mirror_state accounts_mirror_apply(struct accounts_mirror *m, stru
     m->is_copying = status == ACCOUNTS_ROWS_UNKNOWN || digest != accounts_index_digest(m->index);
     return m->is_copying ? ACCOUNTS_MIRROR_COPYING : ACCOUNTS_MIRROR_CURRENT;
 }
+
+void accounts_mirror_ask_if_current(const struct accounts_index *index, struct buf *out)
+{
+    accounts_mirror_request(&(struct accounts_mirror){.since = accounts_index_digest(index)}, out);
+}
+
+bool accounts_mirror_says_current(struct str reply)
+{
+    struct codec_cursor c = codec_cursor_of(reply);
+    uint8_t status = codec_cursor_u8(&c);
+    (void)codec_cursor_u64(&c);
+    return !c.bad && status == ACCOUNTS_ROWS_LAST && codec_cursor_left(&c) == 0;
+}

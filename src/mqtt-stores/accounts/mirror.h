@@ -22,3 +22,7 @@ enum accounts_mirror_state {
     ACCOUNTS_MIRROR_E_BAD,   /* the reply is invalid and has changed nothing */
 };
 enum accounts_mirror_state accounts_mirror_apply(struct accounts_mirror *m, struct str reply);
+
+/* Asks whether an index has all changes. Any loop may do that. */
+void accounts_mirror_ask_if_current(const struct accounts_index *index, struct buf *out);
+bool accounts_mirror_says_current(struct str reply);

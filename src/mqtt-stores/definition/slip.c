@@ -16,6 +16,17 @@ static bool is_access_word(struct str word)
            str_eq(word, STR("readwrite")) || str_eq(word, STR("deny"));
 }
 
+/* As other brokers call them. */
+static bool is_like_access_word(struct str word)
+{
+    static const char *const words[] = {"read",    "write", "readwrite", "deny", "subscribe",
+                                        "publish", "sub",   "pub",       "all"};
+    for (size_t i = 0; i < countof(words); i++)
+        if (text_eq_ignoring_case(word, str_of(words[i])))
+            return true;
+    return false;
+}
+
 static bool is_quoted(struct str s)
 {
     return s.n > 1 && (s.p[0] == '"' || s.p[0] == '\'') && memchr(s.p + 1, s.p[0], s.n - 1);
@@ -42,7 +53,7 @@ const char *definition_slip_in_user(struct str name)
 const char *definition_slip_in_filter(struct str filter, bool is_pattern)
 {
     struct str after = filter;
-    if (is_access_word(text_take_word(&after)) && after.n)
+    if (is_like_access_word(text_take_word(&after)) && after.n)
         return "the second access word is part of the topic filter: write readwrite for both, or "
                "deny alone";
     if (has_comment(filter))
@@ -56,7 +67,7 @@ const char *definition_slip_in_filter(struct str filter, bool is_pattern)
     if (contains(filter, "${"))
         return is_pattern ? "${...} is not replaced: use %u or %c"
                           : "${...} is not replaced: use %u or %c in a pattern line";
-    if (str_eq(filter, STR("*")) || contains(filter, "/*"))
+    if (contains(filter, "/*") || (filter.n > 0 && filter.p[filter.n - 1] == '*'))
         return "* is no wildcard: use + or #";
     return NULL;
 }

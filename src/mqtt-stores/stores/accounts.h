@@ -30,3 +30,7 @@ typedef void stores_accounts_listed(void *arg, enum outcome outcome, struct acco
 /* Reads one page in the order of names; sees every change that was answered before. */
 void stores_accounts_list(struct stores_client *c, const struct accounts_page *page,
                           stores_accounts_listed *done, void *arg);
+
+/* Asks the leader whether the index of this node has every change that was made before this call. */
+typedef void stores_accounts_confirmed(void *arg, bool is_confirmed);
+void stores_accounts_confirm(struct stores_client *c, stores_accounts_confirmed *done, void *arg);

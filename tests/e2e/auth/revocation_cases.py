@@ -7,6 +7,7 @@ import os
 
 from accounts import CHANGE_TIMEOUT, account_cluster, login
 from api import ADMIN, OPERATE, admin_request, api_request, expect_ok, with_api
+from case_runner import slow
 from certificates import issue_certificate, make_authority, tls
 from clients import PERSISTENT, connected, subscribed
 from connectors import command
@@ -23,7 +24,7 @@ from web_tokens import SECRET, jwks, token
 
 CLIENT_LOGINS = "password", "scram", "file", "certificate", "jwt", "http", "plugin"
 OPERATOR_LOGINS = "local", "sso", "tokenfile"
-REVOCATIONS = "none", "banuser", "banclient", "disable", "remove", "narrow", "usernetworks", "rolenetworks"
+REVOCATIONS = "none", "banuser", "banclient", "disable", "remove", "password", "narrow", "usernetworks", "rolenetworks"
 CONSOLE = {"X-Bilrost-Console": "1"}
 WILL_DELAY = 0x18
 
@@ -31,7 +32,7 @@ WILL_DELAY = 0x18
 STAYS_CLIENT = {(login, "none") for login in CLIENT_LOGINS} | {("plugin", "narrow")}
 
 # These revocations have no meaning for such an operator.
-STAYS_OPERATOR = {(login, "banclient") for login in OPERATOR_LOGINS} | set(itertools.product(("sso", "tokenfile"), ("remove", "narrow")))
+STAYS_OPERATOR = {(login, "banclient") for login in OPERATOR_LOGINS} | set(itertools.product(("sso", "tokenfile"), ("remove", "password", "narrow")))
 
 
 class Site:
@@ -82,7 +83,7 @@ class Site:
     def prepare(self, way, user):
         self.put_role(user, "readwrite #")
         if way != "file":  # its user in the cluster comes with the revocation
-            self.put_user(user, password=self.hash, **({"operator": "operate"} if way == "local" else {}))
+            self.put_user(user, password=self.hash, **({"operator": "operate"} if way in ("local", "tokenfile") else {}))
 
     def connect(self, way, user, cid, will):
         options = dict(ok=False, will=will, **PERSISTENT)
@@ -114,16 +115,22 @@ class Site:
             del self.passwords[user]
             self.write_passwords()
             self.n.reload()
+        elif revocation == "password" and way == "file":
+            self.passwords[user] = self.scram_keys()
+            self.write_passwords()
+            self.n.reload()
+        elif revocation == "password":
+            self.put_user(user, password=self.scram_keys())
         elif revocation == "remove":
             expect_ok(admin_request(self.n, "DELETE", "/user", user_id=user))
         elif revocation == "narrow":
             self.put_role(user, "readwrite other")
-            self.put_user(user, operator=None)
+            self.put_user(user, operator=None, password=self.hash)
         elif revocation == "usernetworks":
-            self.put_user(user, networks=["10.0.0.0/8", "::1"])
+            self.put_user(user, networks=["10.0.0.0/8", "::1"], password=self.hash)
         elif revocation == "rolenetworks":
             expect_ok(admin_request(self.n, "PUT", "/role/networks", role_id=user, networks="10.0.0.0/8"))
-            self.put_user(user)
+            self.put_user(user, password=self.hash)
 
     def open(self, method, path, headers, body=None):
         c = http.client.HTTPConnection("127.0.0.1", self.n.api, timeout=DEADLINE)
@@ -245,6 +252,56 @@ def test_will_of_a_revoked_user_is_dropped_at_every_node(w):
         return sum(n.tail(1 << 20).count("the will is dropped: its user") for n in nodes)
     retry(lambda: assert_equal(dropped() >= len(nodes), True))
     door.nothing()
+
+
+def leave_wills(n, secrets):
+    for user, secret in secrets.items():
+        will = ("door/" + user, "closed", 1, False, [(WILL_DELAY, 3600)])
+        retry(lambda: login(n, user, secret, user, will=will, **PERSISTENT)).disconnect(4, wait=True)
+
+
+def test_will_of_a_user_in_the_file_of_one_node_is_published(w):
+    def prepare(n):
+        n.edit("listeners = ", 'auth : { password_file = "%s"; };\nlisteners = ' % n.file("passwords", ""))
+        w.tool(ctl_path(w), "passwd", os.path.join(n.dir, "passwords"), os.path.basename(n.dir), stdin="secret\n")
+        with_api(n)
+
+    nodes = w.cluster(3, prepare=prepare, auth="password")
+    users = [os.path.basename(n.dir) for n in nodes]
+    door = login(nodes[0], users[0], "secret")
+    assert door.subscribe(("door/#", 1)) == [1]
+    for n, user in zip(nodes, users):
+        leave_wills(n, {user: "secret"})
+        command(w, n, "session", "delete", user)
+        assert_equal(door.message(), ("door/" + user, "closed"))
+
+
+@slow("restores thousands of users")
+def test_restore_brings_the_users_back_before_their_wills_are_checked(w):
+    old, new = (account_cluster(w, 1)[0] for _ in range(2))
+    passwords, backup = os.path.join(old.dir, "passwords.csv"), os.path.join(old.dir, "backup")
+    command(w, old, "user", "generate-all", old.file("names", "".join("d%d\n" % number for number in range(20000))), passwords)
+    with open(passwords) as f:
+        secrets = dict(line.strip().split(",") for line in itertools.islice(f, 10) if line.startswith("d"))
+
+    door = retry(lambda: login(old, "d0", secrets["d0"], "door", **PERSISTENT))
+    assert door.subscribe(("door/#", 1)) == [1]
+    devices = [login(old, user, secret, user, will=("door/" + user, "closed", 1)) for user, secret in secrets.items()]
+    command(w, old, "backup", backup)
+    command(w, new, "--yes", "restore", backup)
+
+    door = retry(lambda: login(new, "d0", secrets["d0"], "door", **PERSISTENT))
+    assert_equal({door.message()[0] for _ in devices}, {"door/" + user for user in secrets})
+
+
+def test_token_is_not_revoked_with_a_device_of_the_same_name(w):
+    n, = account_cluster(w, 1)
+    with open(os.path.join(n.dir, "tokens"), "a") as f:
+        f.write("operate:backup a-token-of-the-file\n")
+    n.reload()
+    command(w, n, "user", "generate", "backup")
+    command(w, n, "user", "disable", "backup")
+    assert_equal(api_request(n.api, "GET", "/cluster", "a-token-of-the-file")[0], 200)
 
 
 def test_nobody_lifts_the_ban_of_a_higher_rank(w):

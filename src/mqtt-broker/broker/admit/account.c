@@ -72,7 +72,7 @@ static void user_adopt(struct broker_conn *c, struct auth_account *a)
     if (!login->is_user) {
         login->is_user = true;
         login->has_rules = c->admit.acl == NULL;
-        login->password_digest = auth_account_password_digest(a);
+        login->password_digest = auth_password_digest(buf_str(&a->hash));
     }
 
     login->version = a->version;
@@ -148,6 +148,8 @@ static const char *user_apply(struct broker_conn *c, struct auth_request *auth,
     struct broker_conn_account login = {.roles = auth->out_roles,
                                         .is_of_file = !a && auth->out_login.id != 0,
                                         .has_fixed_tenant = auth->out_tenant.n > 0};
+    if (login.is_of_file)
+        login.password_digest = auth_standing_digest_in_file(c->loop->auth_files, c->user.view);
     c->admit.account = mem_dup(&login, sizeof login);
     auth->out_roles = NULL;
     broker_user_conns_add(c);
@@ -251,10 +253,12 @@ static const char *files_check(const struct broker_conn *c)
     const struct broker_conn_account *login = c->admit.account;
     if (net_stream_is_revoked(c->stream))
         return "its certificate is revoked";
-    if (login && login->is_of_file && !login->is_user &&
-        auth_lacks_user(c->loop->auth_files, c->user.view))
-        return auth_standing_text(AUTH_REMOVED);
-    return NULL;
+    if (!login || !login->is_of_file || login->is_user)
+        return NULL;
+
+    enum auth_standing standing =
+        auth_standing_in_file(c->loop->auth_files, c->user.view, login->password_digest);
+    return standing == AUTH_ADMITTED ? NULL : auth_standing_text(standing);
 }
 
 bool broker_account_update(struct broker_conn *c)

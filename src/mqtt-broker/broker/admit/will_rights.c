@@ -4,6 +4,8 @@
  * carries where the right came from. Users, roles and files are asked again. The rules that a token, a plugin
  * or a service has given cannot change, so their answer at the login stands.
  *
+ * Nodes can have different files. So a node asks its own only if it has once had those of the login.
+ *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/admit/will_rights_priv.h"
 
@@ -13,20 +15,20 @@
 #include "codec/cursor.h"
 #include "stores/accounts.h"
 
-#define SPREAD_MS 1000u /* a change of the accounts reaches all nodes within this time */
-
 enum flag { /* disk format */
             WAS_USER = 1,
             WAS_OF_FILE = 2,
             HAS_RULES_OF_USER = 4, /* or of the ACL files, if the user has none */
             HAS_ROLES = 8,
             IS_ALLOWED_BY_TOKEN = 16, /* unless one of its roles denies */
+            PERMITTED_SLASH =
+                32, /* a restore makes wills due before it brings ClientIdSlashInRules back */
 };
 
 /* All zero for the will of an older version. */
 struct login {
     uint8_t flags;
-    uint64_t at_ms, password_digest;
+    uint64_t password_digest, files_digest;
     uint16_t prefix_len; /* of the name of the session, before the client identifier */
     struct str roles;
 };
@@ -62,10 +64,12 @@ void broker_will_rights_put(const struct broker_conn *c, const struct codec_msg 
         flags |= WAS_USER;
     else if (account && account->is_of_file)
         flags |= WAS_OF_FILE;
+    if (c->settings->value.client_id_slash_in_rules)
+        flags |= PERMITTED_SLASH;
 
     buf_put_u8(out, flags);
-    buf_put_u64(out, broker_loop_time_ms(c->loop));
     buf_put_u64(out, account ? account->password_digest : 0);
+    buf_put_u64(out, auth_files_digest(c->loop->auth_files));
     buf_put_u16(out,
                 (uint16_t)(session_client_id(c->session).n - session_sent_client_id(c->session).n));
     if (flags & HAS_ROLES)
@@ -76,11 +80,38 @@ static struct login login_of(const struct stores_will *will)
 {
     struct codec_cursor c = codec_cursor_of(will->origin.login);
     struct login login = {.flags = codec_cursor_u8(&c)};
-    login.at_ms = codec_cursor_u64(&c);
     login.password_digest = codec_cursor_u64(&c);
+    login.files_digest = codec_cursor_u64(&c);
     login.prefix_len = codec_cursor_u16(&c);
     login.roles = codec_cursor_bytes(&c, codec_cursor_left(&c));
     return c.bad || login.prefix_len > will->client.n ? (struct login){0} : login;
+}
+
+/* ---- the files ---- */
+
+static bool has_had_files(const struct broker_loop *l, uint64_t digest)
+{
+    for (size_t i = 0; i < BROKER_FORMER_FILES_MAX; i++)
+        if (l->admit.former_files[i] == digest)
+            return true;
+    return false;
+}
+
+void broker_will_rights_note_files(struct broker_loop *l)
+{
+    uint64_t digest = auth_files_digest(l->auth_files), *former = l->admit.former_files;
+    if (has_had_files(l, digest))
+        return;
+
+    memmove(former + 1, former, (BROKER_FORMER_FILES_MAX - 1) * sizeof *former);
+    former[0] = digest;
+}
+
+/* The files that have replaced those of the login; NULL: none. */
+static const struct auth_files *files_after(const struct broker_loop *l, const struct login *login)
+{
+    bool are_same = login->files_digest == auth_files_digest(l->auth_files);
+    return are_same || has_had_files(l, login->files_digest) ? l->auth_files : NULL;
 }
 
 /* ---- when the will is due ---- */
@@ -114,8 +145,9 @@ static bool rules_allow(const struct check *check)
             return false;
     } else if (check->login.flags & HAS_RULES_OF_USER) {
         acl = check->account.acl;
-        if (!acl && l->auth_files)
-            acl = auth_acl_find(l->auth_files, check->subject.tenant);
+        const struct auth_files *files = files_after(l, &check->login);
+        if (!acl && files)
+            acl = auth_acl_find(files, check->subject.tenant);
     }
     if (!acl)
         return true;
@@ -127,7 +159,7 @@ static bool rules_allow(const struct check *check)
                                .action = AUTH_ACL_WRITE,
                                .qos = check->will->qos,
                                .is_retain = check->will->is_retain,
-                               .permits_slash = s->client_id_slash_in_rules != 0};
+                               .permits_slash = check->login.flags & PERMITTED_SLASH};
     enum auth_acl_verdict v = auth_acl_decide(acl, &q);
     return v == AUTH_ACL_YES || (v == AUTH_ACL_ERROR && s->bypass_perm_check_error);
 }
@@ -142,8 +174,11 @@ static const char *refusal_of(struct check *check, const struct accounts_index *
         return auth_standing_text(standing);
 
     bool is_of_file = (check->login.flags & WAS_OF_FILE) && check->account.version == 0;
-    if (is_of_file && auth_lacks_user(l->auth_files, check->subject.user))
-        return auth_standing_text(AUTH_REMOVED);
+    if (is_of_file)
+        standing = auth_standing_in_file(files_after(l, &check->login), check->subject.user,
+                                         check->login.password_digest);
+    if (standing != AUTH_ADMITTED)
+        return auth_standing_text(standing);
     return rules_allow(check) ? NULL : "the access rules no longer allow its topic";
 }
 
@@ -167,6 +202,10 @@ enum broker_will_right broker_will_rights_check(struct broker_loop *l,
 
     struct net_address address;
     bool has_address = net_address_parse(will->origin.address, &address) == 0;
+    if (!has_address && str_has_prefix(will->origin.address, STR("unix"))) {
+        address = (struct net_address){.sa.sa_family = AF_UNIX};
+        has_address = true;
+    }
     check.subject = (struct auth_subject){.user = will->origin.user,
                                           .tenant = t->name.view,
                                           .client_id = str_view(will->client.p + login->prefix_len,
@@ -181,10 +220,5 @@ enum broker_will_right broker_will_rights_check(struct broker_loop *l,
     auth_acl_free(check.role_rules);
     auth_token_roles_free(roles);
     auth_account_deinit(&check.account);
-    if (!*out_why)
-        return BROKER_WILL_ALLOWED;
-
-    /* The user may be so new that only the node of the client has known it. */
-    bool is_login_recent = broker_loop_time_ms(l) < login->at_ms + SPREAD_MS;
-    return is_login_recent ? BROKER_WILL_UNDECIDED : BROKER_WILL_DENIED;
+    return *out_why ? BROKER_WILL_DENIED : BROKER_WILL_ALLOWED;
 }

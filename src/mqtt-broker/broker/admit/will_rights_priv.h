@@ -20,3 +20,6 @@ enum broker_will_right broker_will_rights_check(struct broker_loop *l,
                                                 const struct broker_tenant *t,
                                                 const struct stores_will *will,
                                                 const char **out_why);
+
+/* Call it before the loop gets other files. */
+void broker_will_rights_note_files(struct broker_loop *l);

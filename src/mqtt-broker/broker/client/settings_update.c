@@ -20,6 +20,7 @@
 #include "broker/admit/rights_priv.h"
 #include "broker/admit/join_priv.h"
 #include "broker/admit/user_conns_priv.h"
+#include "broker/admit/will_rights_priv.h"
 #include "broker/client/subscribe_priv.h"
 #include "broker/core/durability_priv.h"
 #include "broker/core/visit_priv.h"
@@ -237,6 +238,7 @@ static void on_update(struct net_loop *here, struct net_message *message)
     }
     broker_settings_unref(update->settings);
     if (update->files) {
+        broker_will_rights_note_files(l);
         auth_files_unref(l->auth_files);
         l->auth_files = update->files;
         broker_targets_invalidate(l); /* targets depend on the access rules */

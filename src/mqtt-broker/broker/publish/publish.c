@@ -462,7 +462,7 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
                                 p->tenant, t->local_count, (size_t)__builtin_popcountll(t->loops),
                                 t->node_count, t->inbox_count, t->group_count});
     if (unlikely(p->lookup != NULL))
-        broker_estimate_learn(p, t->inbox_count);
+        broker_estimate_learn(p, t->inbox_count + t->group_count);
     p->receiver_count += t->local_count;
     if (t->local_count)
         broker_publishing_note_sent(p);
@@ -684,8 +684,8 @@ static int publish_admit(struct broker_conn *c, const struct session_publish *in
         *out_reason = refuse_access(c, &msg, in->token);
         return 0;
     }
-    /* A dead letter keeps the publisher of its message. */
-    if (unlikely(c->settings->value.publisher_properties) && !msg.is_dead_letter)
+    if (unlikely(c->settings->value.publisher_properties) &&
+        !broker_reserved_keeps_publisher(c, &msg))
         broker_reserved_name_publisher(c->loop, c->user.view, &msg);
     struct broker_publishing p = {.loop = c->loop,
                                   .tenant = c->tenant,

@@ -108,8 +108,10 @@ struct broker_publish_loop {
         struct net_timer timer;
     } senders;
     struct broker_undecided_wills { /* will.c */
-        struct list all;
+        struct list all;            /* the oldest first */
         struct net_timer timer;
+        usec_t asked_at;     /* of the question to the leader of the accounts; 0: none is open */
+        usec_t confirmed_at; /* this node has all changes before that time */
     } undecided_wills;
     struct broker_held { /* publishes that wait until the index is up to date (held_publish.c) */
         struct list waiting;

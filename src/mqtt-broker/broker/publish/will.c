@@ -12,18 +12,20 @@
 #include "broker/publish/reserved_priv.h"
 #include "broker/publish/sender_priv.h"
 #include "broker/report/failure_priv.h"
+#include "stores/accounts.h"
 
 #define UNDECIDED_CHECK_USEC (50 * USEC_MSEC)
 #define UNDECIDED_USEC_MAX (4 * USEC_SEC) /* the inbox repeats a will after 5 s */
 
-/* A will that waits until this node knows the users. Its next connection waits for it, so the repetition of
- * the inbox would come too late. */
+/* A will that waits until this node knows the users. Its user may be new, or a restore may have just brought it
+ * back, so a will is dropped only after the leader of the accounts has confirmed what this node knows. The next
+ * connection of its client waits for it, so the repetition of the inbox would come too late. */
 struct undecided_will {
     struct list link;
     struct broker_tenant *tenant;
     struct codec_msg *msg;
     struct stores_will will;
-    usec_t until;
+    usec_t since;
 };
 
 /* A will that is being published. */
@@ -114,7 +116,7 @@ static void will_send(struct broker_loop *l, struct broker_tenant *tenant,
 
 /* Publishes or drops the will. Returns false if its rights are not known yet. */
 static bool will_decide(struct broker_loop *l, struct broker_tenant *tenant,
-                        const struct stores_will *will)
+                        const struct stores_will *will, bool are_accounts_confirmed)
 {
     /* The inbox repeats a will every few seconds until it is published. */
     struct broker_sender_key key = {tenant, will->client};
@@ -125,6 +127,8 @@ static bool will_decide(struct broker_loop *l, struct broker_tenant *tenant,
     enum broker_will_right right = BROKER_WILL_ALLOWED;
     if (will->event.n == 0) /* presence is a message of the broker */
         right = broker_will_rights_check(l, tenant, will, &why);
+    if (right == BROKER_WILL_DENIED && !are_accounts_confirmed)
+        return false;
 
     if (right == BROKER_WILL_ALLOWED) {
         will_send(l, tenant, will);
@@ -144,16 +148,14 @@ static void undecided_add(struct broker_loop *l, struct broker_tenant *tenant,
                           const struct stores_will *will)
 {
     usec_t now = broker_loop_now(l);
-    struct undecided_will init = {.tenant = tenant,
-                                  .msg = codec_msg_dup(will->msg),
-                                  .will = *will,
-                                  .until = now + UNDECIDED_USEC_MAX};
+    struct undecided_will init = {
+        .tenant = tenant, .msg = codec_msg_dup(will->msg), .will = *will, .since = now};
     init.will.msg = init.msg;
     struct undecided_will *u =
         STR_PACK(&init, &init.will.tenant, &init.will.client, &init.will.origin.user,
                  &init.will.origin.address, &init.will.origin.login);
     list_push_back(&l->publish.undecided_wills.all, &u->link);
-    net_timer_set_by(l->net, &l->publish.undecided_wills.timer, now + UNDECIDED_CHECK_USEC);
+    net_timer_set_by(l->net, &l->publish.undecided_wills.timer, now);
 }
 
 static void undecided_free(struct undecided_will *u)
@@ -163,24 +165,52 @@ static void undecided_free(struct undecided_will *u)
     mem_free(u);
 }
 
+/* Returns false if the turn has become long. */
+static bool decide_waiting(struct broker_loop *l, usec_t now)
+{
+    struct broker_undecided_wills *wills = &l->publish.undecided_wills;
+    list_each_item (u, &wills->all, struct undecided_will, link) {
+        bool is_due = now < u->since + UNDECIDED_USEC_MAX &&
+                      stores_will_is_due(l->stores, u->will.tenant, u->will.client, u->will.id);
+        if (is_due && u->since > wills->confirmed_at)
+            break;
+        if (is_due && !will_decide(l, u->tenant, &u->will, /*are_accounts_confirmed=*/true))
+            break;
+
+        undecided_free(u);
+        if (net_loop_is_turn_long(l->net))
+            return false;
+    }
+    return true;
+}
+
+static void on_accounts_confirmed(void *arg, bool is_confirmed)
+{
+    struct broker_loop *l = arg;
+    struct broker_undecided_wills *wills = &l->publish.undecided_wills;
+    if (is_confirmed)
+        wills->confirmed_at = wills->asked_at;
+    wills->asked_at = 0;
+
+    bool can_decide = is_confirmed && stores_accounts_are_current(l->broker->stores);
+    if (!l->broker->is_stopping)
+        net_timer_set_by(l->net, &wills->timer,
+                         broker_loop_now(l) + (can_decide ? 1 : UNDECIDED_CHECK_USEC));
+}
+
 static void on_undecided_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct broker_undecided_wills *wills = &l->publish.undecided_wills;
-    list_each_item (u, &wills->all, struct undecided_will, link) {
-        bool is_due = now < u->until &&
-                      stores_will_is_due(l->stores, u->will.tenant, u->will.client, u->will.id);
-        if (is_due && !will_decide(l, u->tenant, &u->will))
-            continue;
+    if (l->broker->is_stopping)
+        return;
 
-        undecided_free(u);
-        if (net_loop_is_turn_long(l->net)) {
-            net_timer_set_by(l->net, &wills->timer, now + 1);
-            return;
-        }
+    if (!decide_waiting(l, now)) {
+        net_timer_set_by(l->net, &wills->timer, now + 1);
+    } else if (!list_empty(&wills->all) && wills->asked_at == 0) {
+        wills->asked_at = now;
+        stores_accounts_confirm(l->stores, on_accounts_confirmed, l);
     }
-    if (!list_empty(&wills->all))
-        net_timer_set_by(l->net, &wills->timer, now + UNDECIDED_CHECK_USEC);
 }
 
 /* ---- functions for other files ---- */
@@ -189,7 +219,7 @@ void broker_will_publish(void *arg, unsigned loop, const struct stores_will *wil
 {
     struct broker *b = arg;
     struct broker_tenant *tenant = broker_tenant_find(b, will->tenant);
-    if (tenant && !will_decide(&b->loop[loop], tenant, will))
+    if (tenant && !will_decide(&b->loop[loop], tenant, will, /*are_accounts_confirmed=*/false))
         undecided_add(&b->loop[loop], tenant, will);
 }
 

@@ -3,6 +3,7 @@
  * A change is sent once. A repetition would find the version that the first one wrote.
  *
  * SPDX-License-Identifier: Apache-2.0 */
+#include "accounts/mirror.h"
 #include "stores/accounts/accounts_priv.h"
 #include "stores/core/op_priv.h"
 #include "stores/core/stores_priv.h"
@@ -11,6 +12,7 @@ struct accounts_op {
     struct stores_op op;
     stores_accounts_changed *changed;
     stores_accounts_listed *listed;
+    stores_accounts_confirmed *confirmed;
     void *arg;
 };
 
@@ -63,5 +65,30 @@ void stores_accounts_list(struct stores_client *c, const struct accounts_page *p
     request->arg = arg;
     request->op.is_query = true;
     accounts_query_list(&request->op.bytes, page);
+    stores_op_send(&request->op);
+}
+
+/* ---- the index ---- */
+
+static void confirm_done(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+{
+    struct accounts_op *request = container_of(op, struct accounts_op, op);
+
+    /* The cluster of an old version has no accounts, or cannot answer this. */
+    bool is_old = outcome == OUTCOME_E_INVALID || kv->outcome == OUTCOME_E_NO_RANGE;
+    request->confirmed(
+        request->arg, is_old || (outcome == OUTCOME_OK && accounts_mirror_says_current(kv->bytes)));
+    stores_op_free(op);
+}
+
+void stores_accounts_confirm(struct stores_client *c, stores_accounts_confirmed *done, void *arg)
+{
+    struct accounts_op *request =
+        stores_op_new(c, STORES_TABLE_ACCOUNTS, sizeof *request, confirm_done);
+    request->confirmed = done;
+    request->arg = arg;
+    request->op.is_query = true;
+    request->op.deadline = net_loop_now(c->net) + USEC_SEC;
+    accounts_mirror_ask_if_current(c->stores->accounts.index, &request->op.bytes);
     stores_op_send(&request->op);
 }

@@ -38,7 +38,8 @@ void api_caller_check_standing(const struct api_request *req, struct api_caller 
     struct auth_subject who = {.user = str_of(caller->user),
                                .address = http_peer(req->http, &peer) ? &peer : NULL,
                                .rank = api_caller_rank(caller),
-                               .is_operator = true};
+                               .is_operator = true,
+                               .is_label = caller->is_of_file};
     enum auth_standing standing = auth_standing_of(stores_accounts(conf->stores), &who,
                                                    net_loop_time(conf->loop) / USEC_MSEC, &account);
     auth_account_deinit(&account);

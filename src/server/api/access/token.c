@@ -41,7 +41,7 @@ bool api_token_identify(const struct api *api, struct str token, struct api_call
     if (!t)
         return false;
 
-    *out = (struct api_caller){.role = t->role, .name = "token"};
+    *out = (struct api_caller){.role = t->role, .name = "token", .is_of_file = true};
     snprintf(out->who, sizeof out->who, "%s", t->label);
     const char *colon = strchr(t->label, ':');
     snprintf(out->user, sizeof out->user, "%s", colon ? colon + 1 : "");

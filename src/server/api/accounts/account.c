@@ -370,7 +370,8 @@ static void change_start(struct api_request *req, enum accounts_kind kind, struc
     c->record.is_check_only = api_is_check_only(req);
     const struct codec_json *password = codec_json_get(patch, "newPassword");
     bool has_networks = codec_json_count(codec_json_get(patch, "networks")) > 0;
-    if (has_networks && !api_require_upgraded(req, FORMAT_CAN_IDENTITIES))
+    if (!api_require_known_standing(req) ||
+        (has_networks && !api_require_upgraded(req, FORMAT_CAN_IDENTITIES)))
         api_record_change_free(&c->record);
     else if (password && codec_json_text(password).n == 0)
         api_record_change_end(&c->record, 400, "newPassword must be a text that is not empty");

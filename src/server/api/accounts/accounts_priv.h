@@ -17,6 +17,9 @@ struct api_record_change {
     void (*read)(struct api_record_change *c); /* begins a try */
 };
 
+/* A node that has just started may not know yet that its caller is banned, who could then lift that ban.
+ * Sends a 503 and returns false meanwhile. */
+must_use bool api_require_known_standing(struct api_request *req);
 void api_record_change_free(struct api_record_change *c);
 
 /* Sends the response and frees the change. */

@@ -229,7 +229,7 @@ static void change_read(struct api_record_change *record)
 static void change_begin(struct api_request *req, struct change *init)
 {
     struct buf name = {0};
-    if (parse_record_name(req, &name, &init->subject)) {
+    if (api_require_known_standing(req) && parse_record_name(req, &name, &init->subject)) {
         struct change *c = STR_PACK(init, &init->subject);
         c->record.request = req;
         c->record.name = str_dup(buf_str(&name));

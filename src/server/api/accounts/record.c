@@ -52,3 +52,12 @@ bool api_record_change_written(struct api_record_change *c, enum outcome outcome
     }
     return false;
 }
+
+bool api_require_known_standing(struct api_request *req)
+{
+    if (!req->caller.user[0] || stores_accounts_are_current(req->api->conf.stores))
+        return true;
+
+    api_reply_text(req, 503, "TRY_LATER");
+    return false;
+}

@@ -249,7 +249,8 @@ static bool require_known_name(struct api_request *req)
 
 void api_tenant_put(struct api_request *req)
 {
-    if (!api_require_word(req, "create", "true if-missing false") ||
+    if (!api_require_known_standing(req) ||
+        !api_require_word(req, "create", "true if-missing false") ||
         !api_require_word(req, "replace", "true false") || !require_known_name(req))
         return;
     struct codec_json *patch =
@@ -271,5 +272,6 @@ void api_tenant_put(struct api_request *req)
 
 void api_tenant_delete(struct api_request *req)
 {
-    change_begin(req, NULL);
+    if (api_require_known_standing(req))
+        change_begin(req, NULL);
 }

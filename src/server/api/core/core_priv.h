@@ -79,6 +79,7 @@ struct api_caller {
     char name[256];     /* for the console */
     char user[256];     /* for bans: the person, or the name of a token in the file; empty: none */
     char why[200];      /* a valid token was refused; empty: no */
+    bool is_of_file;    /* a token of the file */
     bool is_undecided;  /* the key of that token may still come */
     bool is_from_proxy; /* the token is in the header, where a proxy puts it */
     bool has_session;   /* of the console */

@@ -316,6 +316,12 @@ void stores_accounts_change(struct stores_client *c, struct str command,
     must(false);
 }
 
+void stores_accounts_confirm(struct stores_client *c, stores_accounts_confirmed *done, void *arg)
+{
+    (void)c;
+    done(arg, /*is_confirmed=*/true);
+}
+
 bool stores_accounts_are_current(const struct stores *s)
 {
     (void)s;
