@@ -93,9 +93,10 @@ struct broker_tenant {
     struct budget memory; /* parent: the process */
     /* large packets that are being received, and those that memory has no room for (limit.c) */
     _Atomic uint32_t large_packet_count;
-    _Atomic usec_t packet_waited_at; /* when a large packet last had to wait for memory */
-    struct broker_tenant_shortage {  /* loop 0 (shortage.c) */
-        usec_t full_since;           /* of `memory`; 0: it is not full */
+    _Atomic usec_t packet_waited_at;       /* when a large packet last had to wait for memory */
+    _Atomic usec_t first_packet_waited_at; /* the same for a client without had_transfer */
+    struct broker_tenant_shortage {        /* loop 0 (shortage.c) */
+        usec_t full_since;                 /* of `memory`; 0: it is not full */
         /* its largest client while memory was short, and when it was found; 0: never */
         struct str_owned largest_client;
         uint64_t largest_bytes;

@@ -23,6 +23,7 @@
 #define READ_BURST_USEC (100 * USEC_MSEC) /* a connection may be ahead of the rate by this time */
 #define CHUNKS_PER_SEC 100 /* chunks per second of a connection with a limited rate */
 #define LARGE_CONNECT_BYTES 4096u
+#define WAITING_USEC (100 * USEC_MSEC) /* a packet that waits asks more often */
 #define SMALL_PACKET_DIVISOR 16u /* a packet within this part of the free memory need not wait */
 
 static const struct {
@@ -263,6 +264,19 @@ static bool process_has_room_for_packet(const struct broker_conn *c, size_t len)
     return has_room_for_packet(c, all, len) || (is_light(c) && len <= free_bytes / 2);
 }
 
+/* One packet may be larger than all the room that a budget ever has. A camera whose last picture has just
+ * arrived would always be the first to ask, so it leaves that turn to a client that has had none. */
+static bool may_go_alone(const struct broker_conn *c)
+{
+    const struct broker_tenant *t = c->tenant;
+    usec_t waited_at = atomic_load_explicit(&t->first_packet_waited_at, memory_order_relaxed);
+    if (c->admit.had_transfer && broker_loop_now(c->loop) < waited_at + WAITING_USEC)
+        return false;
+
+    return atomic_load_explicit(&t->large_packet_count, memory_order_relaxed) == 0 &&
+           broker_limit_pressure_of(c) != BROKER_PRESSURE_FULL;
+}
+
 /* Packets that are admitted can all be completed. If all connections read on, each would hold a part of
  * its packet, and none would free its memory. */
 bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len)
@@ -271,9 +285,10 @@ bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len)
     bool process_has_room = process_has_room_for_packet(c, len);
     bool has_room = process_has_room && has_room_for_packet(c, &t->memory, len);
 
-    /* One packet may be larger than all the room that a budget ever has. */
-    bool is_alone = atomic_load_explicit(&t->large_packet_count, memory_order_relaxed) == 0;
-    if (!has_room && (!is_alone || broker_limit_pressure_of(c) == BROKER_PRESSURE_FULL)) {
+    if (!has_room && !may_go_alone(c)) {
+        if (!c->admit.had_transfer)
+            atomic_store_explicit(&t->first_packet_waited_at, broker_loop_now(c->loop),
+                                  memory_order_relaxed);
         broker_shortage_note_waiting_packet(c, /*is_for_process=*/!process_has_room);
         return false;
     }

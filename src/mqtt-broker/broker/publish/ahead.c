@@ -79,9 +79,11 @@ bool broker_ahead_start(struct broker_publishing *p, broker_room_answered *answe
     struct broker_ahead *a = w->ahead = mem_new(sizeof *a);
     a->waiting = w;
     a->answered = answered;
-    a->charged_bytes = w->msg->payload.n;
-    broker_limit_keep_message(w->tenant, w->publisher, a->charged_bytes);
-    broker_limit_begin_transfer(w->tenant, w->publisher);
+    if (!w->has_waited_for_room) {
+        a->charged_bytes = w->msg->payload.n;
+        broker_limit_keep_message(w->tenant, w->publisher, a->charged_bytes);
+        broker_limit_begin_transfer(w->tenant, w->publisher);
+    }
     a->parcel = stores_places_send(&places, w->msg->payload, on_arrived, a);
     return true;
 }

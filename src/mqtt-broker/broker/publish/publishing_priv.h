@@ -38,14 +38,15 @@ struct broker_waiting {
     enum broker_result room_result; /* of room.c; with an error, nobody gets the message */
     uint8_t qos;
     bool is_retain;
-    bool may_be_delivered; /* a receiver may have the message although the publish failed */
-    bool must_repeat;      /* disconnect the client instead of refusing the message */
-    bool may_find_no_room; /* a queue that is nearly full may still refuse it */
-    bool holds_up_later;   /* for that reason */
-    bool is_ready;         /* the store that it waits for in its queue has answered */
-    size_t len;            /* bytes of topic and payload */
-    struct codec_msg *msg; /* a copy, since broker_publishing_wait */
-    struct list link;      /* in its queue */
+    bool may_be_delivered;    /* a receiver may have the message although the publish failed */
+    bool must_repeat;         /* disconnect the client instead of refusing the message */
+    bool may_find_no_room;    /* a queue that is nearly full may still refuse it */
+    bool holds_up_later;      /* for that reason */
+    bool has_waited_for_room; /* room.c has charged it */
+    bool is_ready;            /* the store that it waits for in its queue has answered */
+    size_t len;               /* bytes of topic and payload */
+    struct codec_msg *msg;    /* a copy, since broker_publishing_wait */
+    struct list link;         /* in its queue */
     struct stores_exchange exchange; /* the answer of the inbox about the packet identifier */
     struct {
         struct list

@@ -201,6 +201,7 @@ static void line_join(struct question *q)
     list_push_back(&line->questions, &q->in_line);
     list_push_back(&line->review, &q->in_review);
     list_push_back(waits, &q->in_conn);
+    q->waiting->has_waited_for_room = true;
     broker_ahead_end_charge(q->waiting->ahead);
     broker_limit_keep_message(c->tenant, c, q->size);
 }
