@@ -32,7 +32,7 @@ const char *auth_rank_name(enum auth_rank rank)
     return name[rank];
 }
 
-enum auth_rank auth_ban_rank(const struct accounts_record *ban)
+static enum auth_rank stored_rank(const struct accounts_record *ban)
 {
     char error[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = codec_json_parse(ban->value, error);
@@ -43,4 +43,15 @@ enum auth_rank auth_ban_rank(const struct accounts_record *ban)
         rank--;
     codec_json_free(j);
     return rank;
+}
+
+bool auth_ban_is_of_older_version(const struct accounts_record *ban)
+{
+    return stored_rank(ban) == AUTH_RANK_NONE;
+}
+
+enum auth_rank auth_ban_rank(const struct accounts_record *ban)
+{
+    enum auth_rank rank = stored_rank(ban);
+    return rank != AUTH_RANK_NONE ? rank : AUTH_RANK_CLUSTER_OPERATE;
 }

@@ -25,7 +25,7 @@ void auth_ban_record_name_put(struct buf *out, enum auth_ban ban, struct str ten
 
 /* The rank of an operator. Nobody lifts a ban of a higher one, or shuts a higher one out. */
 enum auth_rank {
-    AUTH_RANK_NONE, /* a client or a reader; for a ban: an older version has set it */
+    AUTH_RANK_NONE, /* a client or a reader */
     AUTH_RANK_TENANT_OPERATE,
     AUTH_RANK_TENANT_ADMIN,
     AUTH_RANK_CLUSTER_OPERATE,
@@ -34,7 +34,9 @@ enum auth_rank {
 
 /* The text in "setBy". */
 const char *auth_rank_name(enum auth_rank rank);
+/* The ban of an older version does not name its author, who was most likely an operator of the cluster. */
 enum auth_rank auth_ban_rank(const struct accounts_record *ban);
+bool auth_ban_is_of_older_version(const struct accounts_record *ban);
 
 /* The expiry time is compared here too, as the record is removed some time later. */
 static inline bool auth_ban_is_active(const struct accounts_record *ban, uint64_t now_ms)

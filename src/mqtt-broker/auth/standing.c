@@ -24,11 +24,11 @@ static bool has_ban(struct ban_search *search, enum auth_ban kind, struct str na
     if (search->subject->rank == AUTH_RANK_NONE)
         return true;
 
+    if (search->subject->is_label && auth_ban_is_of_older_version(ban))
+        return false;
+
     /* Otherwise a stolen token with the role operate could lock all admins out. */
-    enum auth_rank rank = auth_ban_rank(ban);
-    if (rank == AUTH_RANK_NONE) /* an older version has set it, where it did not concern tokens */
-        return !search->subject->is_label;
-    return rank >= search->subject->rank;
+    return auth_ban_rank(ban) >= search->subject->rank;
 }
 
 static bool has_ban_of_address(struct ban_search *search, const struct net_address *address)

@@ -684,8 +684,7 @@ static int publish_admit(struct broker_conn *c, const struct session_publish *in
         *out_reason = refuse_access(c, &msg, in->token);
         return 0;
     }
-    if (unlikely(c->settings->value.publisher_properties) &&
-        !broker_reserved_keeps_publisher(c, &msg))
+    if (unlikely(c->settings->value.publisher_properties))
         broker_reserved_name_publisher(c->loop, c->user.view, &msg);
     struct broker_publishing p = {.loop = c->loop,
                                   .tenant = c->tenant,

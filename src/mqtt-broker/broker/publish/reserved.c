@@ -23,12 +23,6 @@ struct str broker_reserved_remove(struct broker_loop *l, struct str props)
     return props;
 }
 
-bool broker_reserved_keeps_publisher(const struct broker_conn *c, const struct codec_msg *msg)
-{
-    bool is_at_socket = c->stream && net_stream_peer(c->stream)->sa.sa_family == AF_UNIX;
-    return msg->is_dead_letter && (c->user.n > 0 || is_at_socket);
-}
-
 void broker_reserved_name_publisher(struct broker_loop *l, struct str user, struct codec_msg *msg)
 {
     usec_t arrived_at = net_loop_to_wall_time(l->net, hlc_ms(msg->hlc) * USEC_MSEC);

@@ -14,9 +14,6 @@ static inline bool broker_reserved_are_forged(const struct codec_msg *msg)
 /* The other properties, valid until the turn ends. */
 struct str broker_reserved_remove(struct broker_loop *l, struct str props);
 
-/* A dead letter keeps the publisher of its message, unless anybody could log in as its connector. */
-bool broker_reserved_keeps_publisher(const struct broker_conn *c, const struct codec_msg *msg);
-
 /* Gives a borrowed message the properties of definition/publisher.h, valid until the turn ends. */
 void broker_reserved_name_publisher(struct broker_loop *l, struct str user, struct codec_msg *msg);
 
