@@ -242,7 +242,7 @@ void inbox_command_replay(struct buf *out, const struct inbox_ref *ref, struct s
                           struct str position);
 void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct str filter);
 
-#define INBOX_SMALL_TENANT_DIVISOR 64u /* of the disk budget */
+#define INBOX_SMALL_TENANT_DIVISOR 16u /* of the disk budget */
 
 /* The tenant of a message, as the nodes have recently measured it. Needs format 7. */
 struct inbox_tenant_share {
