@@ -49,6 +49,7 @@ function connect({ hosts, user, password, filter }) {
     path: "/mqtt",
     protocolVersion: 5,
     servers: hosts.split(",").map(server),
+    clientId: `${user}:live-${Math.random().toString(36).slice(2)}`,
     username: user,
     password,
     clean: true,

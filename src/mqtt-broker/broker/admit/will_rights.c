@@ -15,14 +15,16 @@
 #include "codec/cursor.h"
 #include "stores/accounts.h"
 
-enum flag { /* disk format */
-            WAS_USER = 1,
-            WAS_OF_FILE = 2,
-            HAS_RULES_OF_USER = 4, /* or of the ACL files, if the user has none */
-            HAS_ROLES = 8,
-            IS_ALLOWED_BY_TOKEN = 16, /* unless one of its roles denies */
-            PERMITTED_SLASH =
-                32, /* a restore makes wills due before it brings ClientIdSlashInRules back */
+/* The values are stored. */
+enum flag {
+    WAS_USER = 1,
+    WAS_OF_FILE = 2,
+    HAS_RULES_OF_USER = 4, /* or of the ACL files, if the user has none */
+    HAS_ROLES = 8,
+    IS_ALLOWED_BY_TOKEN = 16, /* unless one of its roles denies */
+    /* Settings of its tenant. A restore or a start can make wills due before it has applied them. */
+    PERMITTED_SLASH = 32,
+    NAMED_PUBLISHERS = 64,
 };
 
 /* All zero for the will of an older version. */
@@ -66,6 +68,8 @@ void broker_will_rights_put(const struct broker_conn *c, const struct codec_msg 
         flags |= WAS_OF_FILE;
     if (c->settings->value.client_id_slash_in_rules)
         flags |= PERMITTED_SLASH;
+    if (c->settings->value.publisher_properties)
+        flags |= NAMED_PUBLISHERS;
 
     buf_put_u8(out, flags);
     buf_put_u64(out, account ? account->password_digest : 0);
@@ -85,6 +89,11 @@ static struct login login_of(const struct stores_will *will)
     login.prefix_len = codec_cursor_u16(&c);
     login.roles = codec_cursor_bytes(&c, codec_cursor_left(&c));
     return c.bad || login.prefix_len > will->client.n ? (struct login){0} : login;
+}
+
+bool broker_will_rights_had_publisher_properties(const struct stores_will *will)
+{
+    return login_of(will).flags & NAMED_PUBLISHERS;
 }
 
 /* ---- the files ---- */

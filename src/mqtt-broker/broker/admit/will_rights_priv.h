@@ -9,6 +9,9 @@
 void broker_will_rights_put(const struct broker_conn *c, const struct codec_msg *will,
                             struct buf *out);
 
+/* Tells whether PublisherProperties was on at the login. */
+bool broker_will_rights_had_publisher_properties(const struct stores_will *will);
+
 enum broker_will_right {
     BROKER_WILL_ALLOWED,
     BROKER_WILL_DENIED,

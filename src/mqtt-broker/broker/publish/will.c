@@ -97,7 +97,8 @@ static void will_send(struct broker_loop *l, struct broker_tenant *tenant,
         broker_presence_format(l, will, &topic, &payload);
         msg.topic = buf_str(&topic);
         msg.payload = buf_str(&payload);
-    } else if (tenant->loop[l->index].settings->value.publisher_properties) {
+    } else if (tenant->loop[l->index].settings->value.publisher_properties ||
+               broker_will_rights_had_publisher_properties(will)) {
         broker_reserved_name_publisher(l, will->origin.user, &msg);
     }
 
