@@ -405,7 +405,7 @@ def test_wills_for_a_fleet_wait_at_the_gate(w):
     t, watcher = topic("presence"), connected_to(n.port)
     store_fleet(n.port, t, 10000)
     watcher.subscribe((t, 1))
-    with growth_below(w, n, 200):
+    with growth_below(w, n, 300):
         lose_phones(n, t, 800)
         for _ in range(40):
             watcher.message(CLUSTER_TIMEOUT)

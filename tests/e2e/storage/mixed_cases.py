@@ -14,6 +14,7 @@ from waiting import assert_equal, retry
 
 SLOW = slow("old releases")
 REFUSAL = "this needs all nodes upgraded; an older version is on "
+NEED_PROTOCOL_8 = {"PUT /role/networks"}
 NEED_PROTOCOL_5 = {"PUT /tenant", "DELETE /tenant", "GET /rebalance", "POST /rebalance", "GET /session/absent",
                    "GET /queue/named", "PUT /queue/named", "DELETE /queue/named", "POST /queue/rewind", "GET /connectors",
                    "GET /connector", "PUT /connector", "DELETE /connector", "POST /connector/test", "POST /connector/preview",
@@ -53,7 +54,7 @@ def assert_routes_answer_or_name_old_nodes(nodes, refused):
         if who == "PUT /drain":
             head["node_id"] = "f" * 8 + "-ffff-ffff-ffff-" + "f" * 12  # the node must stay in service for the other routes
         status, text = admin_request(nodes[2], method, path, body={**BODY, "PUT /session/inbox": b'{"a":{"qos":1}}'}.get(who), **head)
-        if who in refused:
+        if who in refused | NEED_PROTOCOL_8:
             assert (status, named_nodes(text)) == (409, old), (who, status, text)
         else:
             assert status < 500 and "upgrade" not in text[:40], (who, status, text)
