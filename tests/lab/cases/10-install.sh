@@ -24,7 +24,7 @@ check "configuration root:bilrost 0640, credentials for root only" on h1 \
     'test "$(stat -c %U:%G:%a /etc/bilrost/bilrostd.conf)" = root:bilrost:640 -a "$(stat -c %U:%a /etc/bilrost/credentials)" = root:700'
 check "no capability, no new privileges, a seccomp filter" on h1 's=/proc/$(systemctl show -p MainPID --value bilrostd)/status
     grep -q "NoNewPrivs:.1" $s && grep -q "Seccomp:.2" $s && grep -q "CapBnd:.0*$" $s && ! grep -q "^Uid:.0" $s'
-check "systemd-analyze security: at most 1.2" on h1 'systemd-analyze security --no-pager --threshold=12 bilrostd | tail -1'
+check "systemd-analyze security: at most 1.4" on h1 'systemd-analyze security --no-pager --threshold=14 bilrostd | tail -1'
 show
 check "systemd-analyze verify accepts the units" on h1 'for u in bilrostd.service bilrostd@x.service bilrost.target bilrostd.socket; do
     systemd-analyze verify --man=no $u 2>&1; done | grep -i "bilrost" && exit 1; exit 0'

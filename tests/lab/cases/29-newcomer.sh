@@ -54,8 +54,8 @@ next_block && check "a dead letter is made, shown and returned" prints 'orders/2
 next_block && check "the queue is rewound" in_shell "$block"
 check "both orders wait again" prints 'orders/1.*orders/2|orders/2.*orders/1' 'bilrostctl queue show jobs | paste -s'
 next_block && check "presence is turned on" in_shell "$block"
-in_shell 'mosquitto_pub -h $NODE1 $TLS -u mqtt -P $PASSWORD -i pump-7 -t x -m x'
-next_block && check "the report of the example is queued" soon 30 prints 'SYS/clients/pump-7/disconnected' 'bilrostctl queue show presence'
+in_shell 'mosquitto_pub -h $NODE1 $TLS -u mqtt -P $PASSWORD -i mqtt:pump-7 -t x -m x'
+next_block && check "the report of the example is queued" soon 30 prints 'SYS/clients/mqtt:pump-7/disconnected' 'bilrostctl queue show presence'
 check "QUEUES has no further block" is_at_the_end
 
 open_page METRICS
