@@ -2,17 +2,24 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "inbox/rows/records_priv.h"
 
-/* A tag that a record has twice does not compile. */
+/* A tag that a record has twice does not compile. The loop is not inlined: the compiler would collect
+ * the fields in temporaries and then copy them, which doubles the time for each stored message. */
 /* clang-format off */
 #define RECORD(x) \
+    static void x##_fill(struct str fields, struct inbox_##x *out); \
     struct inbox_##x inbox_##x##_of(struct str fields) \
     { \
         struct inbox_##x out = {.is_truncated = false}; \
+        x##_fill(fields, &out); \
+        return out; \
+    } \
+    __attribute__((noinline)) static void x##_fill(struct str fields, struct inbox_##x *out) \
+    { \
         struct codec_cursor c = codec_cursor_of(fields); \
         for (struct codec_field f; codec_record_next(&c, &f);) \
             switch ((uint64_t)f.tag * 2 + f.is_bytes) {
-#define NUMBER(name, tag) case (tag) * 2: out.name = f.u64; break;
-#define BYTES(name, tag) case (tag) * 2 + 1: out.name = f.bytes; break;
+#define NUMBER(name, tag) case (tag) * 2: out->name = f.u64; break;
+#define BYTES(name, tag) case (tag) * 2 + 1: out->name = f.bytes; break;
 #define REF BYTES(ref.tenant, INBOX_T_TENANT) BYTES(ref.client, INBOX_T_CLIENT) \
     NUMBER(ref.incarnation, INBOX_T_INCARNATION) NUMBER(ref.attach_seq, INBOX_T_ATTACH_SEQ)
 #define OWNER BYTES(owner.node, INBOX_T_NODE) NUMBER(owner.epoch, INBOX_T_EPOCH) \
@@ -20,8 +27,7 @@
 #define END \
             default: break; \
             } \
-        out.is_truncated = c.bad; \
-        return out; \
+        out->is_truncated = c.bad; \
     }
 #include "inbox/rows/records.def"
 /* clang-format on */
