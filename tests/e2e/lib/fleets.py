@@ -3,7 +3,6 @@ from mqtt import CONNACK, SUBACK, SUBSCRIBE, Client, text
 
 CONNECTING = 200  # devices at a time
 SEVERAL_STEPS = 5000  # devices; a step of a broadcast has 2048
-FAST_CONNECTS = "mqttServiceConfig: { server: { maxConnPerSec = 0; }; };\n"
 
 
 def store_fleet(port, topic, count=SEVERAL_STEPS, host="127.0.0.1"):

@@ -4,7 +4,7 @@ import os
 from api import metrics_node, wait_detached
 from case_runner import slow
 from clients import PERSISTENT, connected, offline_session, subscribed
-from fleets import FAST_CONNECTS, store_fleet
+from fleets import store_fleet
 from mqtt import PUBLISH, PUBREC
 from nodes import rss
 from queues import publish_all, resume
@@ -24,7 +24,7 @@ def assert_queues(node, names, bodies):
 
 def test_broadcast_is_stored_once_and_keeps_its_place(w):
     """The watchers need the bytes in their step, and have a second subscription that matches."""
-    n, metric = metrics_node(w, FAST_CONNECTS, data=True)
+    n, metric = metrics_node(w, "", data=True)
     names, firmware = store_fleet(n.port, "fleet"), os.urandom(1000000)
     watchers = [subscribed(n, "#", i % 2, "watcher-%d" % i, **PERSISTENT) for i in range(8)]
     for c in watchers:
@@ -69,7 +69,7 @@ def test_retained_firmware_is_stored_once(w):
 
 @slow("stores 900,000 messages")
 def test_narrow_subscriptions_of_others_cost_a_fleet_no_memory(w):
-    n = w.node(data=True, config=FAST_CONNECTS).start().wait_ready()
+    n = w.node(data=True).start().wait_ready()
     names, bodies = store_fleet(n.port, "price/#", 3000), [os.urandom(300) for _ in range(300)]
     guests = ["till-0", "till-1", names[0]]
     for place, name in enumerate(guests):
@@ -106,7 +106,7 @@ def test_broadcasts_of_qos2_survive_their_leader(w):
 @slow("stores three million messages")
 def test_wills_for_a_fleet_are_not_repeated_while_they_wait(w):
     """The wills take turns, so each lasts longer than the five seconds after which an inbox asks for it again."""
-    n, metric = metrics_node(w, FAST_CONNECTS, data=True)
+    n, metric = metrics_node(w, "", data=True)
     names = store_fleet(n.port, "fleet", 10000)
     for c in [connected(n, "backend-%d" % i, will=("fleet", "gone", 1, False), **PERSISTENT) for i in range(300)]:
         c.drop()
@@ -144,7 +144,7 @@ def test_broadcasts_continue_through_an_upgrade(w):
 
 def test_long_identifiers_do_not_stop_a_message(w):
     """Together they are larger than a command."""
-    n, _ = metrics_node(w, FAST_CONNECTS, data=True)
+    n, _ = metrics_node(w, "", data=True)
     names = ["ordinary"] + [str(i).ljust(65000, "x") for i in range(220)]
     clients = [subscribed(n, "news", 1, name, **PERSISTENT) for name in names]
     assert connected(n).publish("news", "hello", 1) == 0

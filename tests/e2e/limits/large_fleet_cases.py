@@ -11,7 +11,7 @@ from case_runner import slow
 from clients import PERSISTENT, connected, subscribed
 from clusters import disable_balancer, pause, place_replicas, ready_cluster, split, wait_ready
 from ctl import checked_output, ctl, ctl_path
-from fleets import FAST_CONNECTS, store_fleet
+from fleets import store_fleet
 from logs import log_of
 from mqtt import PUBLISH
 from queues import publish_all, resume
@@ -126,7 +126,7 @@ def test_merge_waits_for_a_backup(w):
 
 @slow("25,000 sessions")
 def test_sessions_are_listed_and_expired_in_steps(w):
-    n, n.api = api_node(w, config=FAST_CONNECTS, data=True)
+    n, n.api = api_node(w, data=True)
     split(n.api, "inbox.store", HALVES)
     names = store_fleet(n.port, "fleet", 25000)
     staying = [resume(n, name) for name in names[:100]]
@@ -146,7 +146,7 @@ def test_sessions_are_listed_and_expired_in_steps(w):
 @slow("takes about 5 s, with much processor time")
 def test_changed_user_reaches_each_of_its_connections(w):
     """A loop finds a few connections by their user, and visits all for a user that has many."""
-    n, n.api = api_node(w, config=FAST_CONNECTS, auth="password", data=True)
+    n, n.api = api_node(w, auth="password", data=True)
     counts = {"one": 1, "few": 12, "many": 2500, "other": 3}
     for user in counts:
         assert ctl(w, n, "user", "add", user, stdin="secret\n")[0] == 0
@@ -164,7 +164,7 @@ def test_changed_user_reaches_each_of_its_connections(w):
 
 @slow("thousands of connections on each event loop")
 def test_change_for_a_fleet_is_logged(w):
-    n, n.api = api_node(w, config=FAST_CONNECTS, data=True)
+    n, n.api = api_node(w, data=True)
     clients = [connected(n) for _ in range(2500 * w.args.workers)]
     assert ctl(w, n, "tenant", "set", "default", "MaxUserPayloadBytes=64KiB")[0] == 0
 
@@ -191,7 +191,7 @@ def test_node_without_the_index_reads_a_large_filter_in_pages(w):
 
 
 def test_restore_removes_former_routes_in_rounds(w):
-    n, n.api = api_node(w, config=FAST_CONNECTS, data=True)
+    n, n.api = api_node(w, data=True)
     store_fleet(n.port, "former", 2500)
     split(n.api, "dist.worker", HALVES)
     restore = json.loads(admin_request(n, "POST", "/restore", store_name="inbox.store", confirm="replaces-all")[1])
@@ -220,7 +220,7 @@ def test_retained_messages_expire_in_rounds(w):
 
 
 def test_pages_list_each_connected_client_once(w):
-    n, n.api = api_node(w, config=FAST_CONNECTS)
+    n, n.api = api_node(w)
     names = [prefix + str(number) for prefix in ("a", "b", "b1-", "c") for number in range(400)]
     clients = [connected(n, name) for name in names]
 
@@ -360,7 +360,7 @@ def test_list_of_subscriptions_outlasts_its_leader(w):
 
 @slow("a node dies")
 def test_changed_role_outlasts_its_leader(w):
-    nodes = account_cluster(w, config=FAST_CONNECTS)
+    nodes = account_cluster(w)
     checked_output(ctl(w, nodes[0], "role", "set", "device", "read news"))
     checked_output(ctl(w, nodes[0], "user", "add", "fleet", stdin="secret\n"))
     checked_output(ctl(w, nodes[0], "user", "roles", "fleet", "device"))

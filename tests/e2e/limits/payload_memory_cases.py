@@ -9,7 +9,6 @@ from api import READ, api_request, metrics_node
 from case_runner import slow
 from clients import client_on_socket, connected_to
 from deadlines import DEADLINE
-from fleets import FAST_CONNECTS
 from mqtt import PUBLISH, SUBACK, SUBSCRIBE, text, varint
 from names import topic, unique_id
 from nodes import rss
@@ -139,7 +138,7 @@ def test_large_properties_exist_once_for_a_fleet(w):
 @slow("sends 5 GB to 1,500 clients")
 def test_output_buffers_of_a_broadcast_are_reused(w):
     """These payloads are too small to be shared. The allocator must not take fresh pages for the copies of each turn."""
-    n, _ = metrics_node(w, FAST_CONNECTS)
+    n, _ = metrics_node(w, "")
     devices, server = [connected_to(n.port) for _ in range(1500)], connected_to(n.port)
     readable = selectors.DefaultSelector()
     for c in devices:
