@@ -54,6 +54,32 @@ START_TEST(timers_fire_in_order)
 }
 END_TEST
 
+static void on_slow_timer(void *arg, usec_t now)
+{
+    on_timer(arg, now);
+    for (usec_t end = net_clock_now() + NET_LOOP_LONG_TURN_USEC; net_clock_now() < end;)
+        ;
+}
+
+START_TEST(many_due_timers_take_several_turns)
+{
+    struct net_loop *l = loop_new(0, NULL);
+    struct traced_task o[4];
+    trace_n = 0;
+    for (int i = 0; i < 4; i++) {
+        o[i] = (struct traced_task){.loop = l, .name = (char)('a' + i)};
+        net_timer_init(&o[i].timer, on_slow_timer, &o[i]);
+        net_timer_set(l, &o[i].timer, 1 + (usec_t)i);
+    }
+
+    net_loop_turn(l, 0);
+    ck_assert(trace_n == 1 || trace_n == 2);
+    turn_until(l, trace_n == 4);
+    ck_str(str_view(trace, trace_n), STR("abcd"));
+    net_loop_free(l);
+}
+END_TEST
+
 struct late_sender {
     struct net_message message;
     struct net_loop *loop;
@@ -247,6 +273,7 @@ Suite *loop_suite(void)
     Suite *s = suite_create("loop");
     TCase *t = tcase_create("loop");
     tcase_add_test(t, timers_fire_in_order);
+    tcase_add_test(t, many_due_timers_take_several_turns);
     tcase_add_test(t, input_time_is_not_before_the_message);
     tcase_add_test(t, deferred_work_runs_in_the_same_turn);
     tcase_add_test(t, reclaim_waits_for_readers);
