@@ -16,9 +16,15 @@ int mallctl(const char *name, void *old, size_t *old_len, void *new_value, size_
 /* Starts the background thread of jemalloc, which returns freed memory to the system. */
 void node_memory_purge_start(void)
 {
+    if (!mallctl)
+        return;
+
     bool is_on = true;
-    if (mallctl)
-        (void)mallctl("background_thread", NULL, NULL, &is_on, sizeof is_on);
+    (void)mallctl("background_thread", NULL, NULL, &is_on, sizeof is_on);
+
+    /* jemalloc 5.3.0 makes the arena of the first thread before it applies oversize_threshold of main.c. */
+    size_t never = SIZE_MAX;
+    (void)mallctl("arena.0.oversize_threshold", NULL, NULL, &never, sizeof never);
 }
 
 uint64_t node_memory_usable(uint64_t service_limit)
