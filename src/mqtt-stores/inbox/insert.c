@@ -6,7 +6,7 @@
  * 3. A payload is stored with its first reference. So is a shared message (should_share), which
  * takes its place for groups and before format 6.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
- * messages after acked. */
+ * messages after acked. Only the copies of a very large message are limited further (may_push). */
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
@@ -23,6 +23,7 @@
 /* A run of QoS 0 messages with different sizes, and its part of a limit for bytes. */
 #define MIXED_RUN_BYTES (256u << 10)
 #define MIXED_RUN_DIVISOR 16u
+#define PUSHED_BYTES_MAX (8u << 20) /* of all copies of one stored message */
 
 /* One message of the command, and what was stored for it so far. */
 struct insert {
@@ -33,6 +34,7 @@ struct insert {
     struct inbox_payload_id payload;
     bool has_payload;    /* the range has it for the current receiver */
     uint64_t expires_ms; /* 0: never */
+    uint64_t pushed_bytes; /* one copy for each owner */
     bool is_shared;
     struct inbox_shared_message *shared; /* with is_shared: NULL until a receiver needs it */
     /* With INBOX_FLAG_COPIES: the session of each stored copy, and the sessions that have refused one. */
@@ -142,6 +144,7 @@ static void begin_message(struct insert *insert, struct str bytes, struct codec_
     insert->payload = inbox_payload_id_of(f->payload);
     insert->is_shared = insert->payload.origin == 0 && should_share(insert, c);
     insert->shared = NULL;
+    insert->pushed_bytes = 0;
 
     bool has_expiry = (f->flags & INBOX_FLAG_LONG) && f->lifetime_ms != 0;
     insert->expires_ms = has_expiry ? usec_add(hlc_ms(insert->st->in->hlc), f->lifetime_ms) : 0;
@@ -313,8 +316,10 @@ static void add_to_push(struct insert *insert, struct inbox_session *s, uint64_t
     struct inbox_owner_entry *entry = s->owner_entry;
     if (!insert->st->in->has_host)
         return;
-    if (list_empty(&entry->push_link))
+    if (list_empty(&entry->push_link)) {
         list_push_back(&insert->st->m->pushing, &entry->push_link);
+        insert->pushed_bytes += insert->message.n;
+    }
     buf_put_varint(&entry->push_receivers, s->client_len);
     buf_put(&entry->push_receivers, s->client, s->client_len);
     buf_put_varint(&entry->push_receivers, s->incarnation);
@@ -326,6 +331,16 @@ static void add_to_push(struct insert *insert, struct inbox_session *s, uint64_t
     }
     inbox_delivery_options_put(&entry->push_receivers, r->qos, r->options, r->sub_id,
                                r->sub_id_count);
+}
+
+/* Each owner gets a copy in this turn. A firmware image for devices on all loops of all nodes would stop
+ * the loop for a second, so the further owners fetch it. */
+static bool may_push(const struct insert *insert, const struct inbox_session *s)
+{
+    if (insert->message.n == 0)
+        return false;
+    return insert->pushed_bytes == 0 || !list_empty(&s->owner_entry->push_link) ||
+           insert->pushed_bytes + insert->message.n <= PUSHED_BYTES_MAX;
 }
 
 /* Sends one effect to each owner, with all its receivers of this message. */
@@ -510,7 +525,7 @@ static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s
     plan_expiry(insert, s, seq, r->qos);
     if (s->owner_entry == NULL)
         return INBOX_OK;
-    if (inbox_queue_count(s) <= s->window && insert->message.n > 0)
+    if (inbox_queue_count(s) <= s->window && may_push(insert, s))
         add_to_push(insert, s, seq, offset, r);
     else if (inbox_queue_count(s) <= (uint64_t)s->window + 1)
         inbox_notify_backlog(insert->st, s); /* the owner fetches it, and the following messages */
