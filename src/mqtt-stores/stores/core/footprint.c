@@ -24,6 +24,7 @@
 #define MARGIN_DIVISOR_MIN 4u
 #define PLENTY_PERCENT 60u          /* below this use, no tenant is large enough to stop */
 #define ROOM_STEPS 256u             /* coarse, so that a node rarely has to announce its room */
+#define LAST_ROOM_DIVISOR 4096u
 #define FRESH_USEC (20 * USEC_MSEC) /* one client can add 100 MB of state in a second */
 
 _Static_assert(STORES_CHEAP_CLIENT_LEN_MAX == INBOX_CHEAP_CLIENT_LEN_MAX, "one limit");
@@ -74,7 +75,13 @@ static uint64_t room_of(struct stores_memory memory)
     margin = usec_min(margin, memory.max_bytes / MARGIN_DIVISOR_MIN);
 
     uint64_t room = usec_until(memory.used_bytes, memory.max_bytes - margin);
-    return room - room % (memory.max_bytes / ROOM_STEPS);
+    room -= room % (memory.max_bytes / ROOM_STEPS);
+
+    /* A burst of one tenant can reach into the margin. Tenants that hold next to nothing go on in its
+     * first half. */
+    if (room == 0 && memory.used_bytes < memory.max_bytes - margin / 2)
+        return memory.max_bytes / LAST_ROOM_DIVISOR;
+    return room;
 }
 
 uint64_t stores_footprint_own_room(const struct stores_client *c)
