@@ -32,8 +32,8 @@ struct insert {
     struct str tenant, message; /* the message is empty if the command omits it */
     uint32_t size;
     struct inbox_payload_id payload;
-    bool has_payload;    /* the range has it for the current receiver */
-    uint64_t expires_ms; /* 0: never */
+    bool has_payload;      /* the range has it for the current receiver */
+    uint64_t expires_ms;   /* 0: never */
     uint64_t pushed_bytes; /* one copy for each owner */
     bool is_shared;
     struct inbox_shared_message *shared; /* with is_shared: NULL until a receiver needs it */

@@ -21,7 +21,7 @@ bool stores_footprint_lacks_memory(const struct stores_client *c, struct str ten
 /* Tells whether this node is the reason for that. */
 bool stores_footprint_lacks_local_memory(const struct stores_client *c, struct str tenant);
 
-/* Tells whether the tenant must not add a session or a queued message with a client identifier of this
- * length. tenant_memory_max: its maxMemory; 0: none. */
-bool stores_footprint_lacks_room_for_name(const struct stores_client *c, struct str tenant,
-                                          size_t client_len, uint64_t tenant_memory_max);
+/* Tells whether the tenant may add a session with a client identifier of this length, and counts it if so.
+ * tenant_memory_max: its maxMemory; 0: none. */
+bool stores_footprint_admit_name(const struct stores_client *c, struct str tenant,
+                                 size_t client_len, uint64_t tenant_memory_max);

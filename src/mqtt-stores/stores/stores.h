@@ -403,7 +403,7 @@ struct stores_queue_limits {
     uint64_t count_max, byte_max; /* of each */
     uint64_t stored_bytes_max;    /* of all on one node */
     bool is_rejecting;            /* a full queue refuses a message instead of dropping it */
-    uint64_t memory_max;          /* for stores_footprint_lacks_room_for_name */
+    uint64_t memory_max;          /* for stores_footprint_admit_name */
 };
 
 /* The origin of a message. */

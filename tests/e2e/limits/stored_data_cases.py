@@ -194,6 +194,13 @@ def test_long_client_identifiers_have_a_limit_of_their_own(w):
     retry(lambda: assert_equal(store_session(n, "red", new), 0))
 
 
+def test_burst_of_long_client_identifiers_stops_at_their_limit(w):
+    """Five of them use up the limit. The nodes count what is stored only once a second."""
+    n, = two_tenants(w, of_red='maxMemory = "2M";')
+    reasons = [store_session(n, "red", "%02d" % i * 30000) for i in range(40)]
+    assert 5 <= reasons.count(0) <= 10, reasons
+
+
 def subscribe_absent(n, tenant, name, filters):
     body = json.dumps({f: {"qos": 1} for f in filters}).encode()
     return admin_request(n, "PUT", "/session/inbox", body, tenant_id=tenant, client_id=name)

@@ -72,8 +72,8 @@ static void session_count_done(void *arg, enum outcome outcome, uint64_t count)
 
 static bool lacks_memory_for_session(const struct broker_conn *c, const struct session_attach *a)
 {
-    if (stores_footprint_lacks_room_for_name(c->loop->stores, c->tenant->name.view, a->client_id.n,
-                                             budget_limit(&c->tenant->memory)))
+    if (!stores_footprint_admit_name(c->loop->stores, c->tenant->name.view, a->client_id.n,
+                                     budget_limit(&c->tenant->memory)))
         return true;
 
     /* A clean session is stored only while it is connected, and is small unless its will is large. */

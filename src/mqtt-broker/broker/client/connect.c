@@ -415,7 +415,7 @@ static void quota_check_done(struct broker_conn *c, const char *refusal)
 static void quota_check(struct broker_conn *c)
 {
     const struct session_attach *a = &c->client.connecting->attach;
-    if (!broker_quota_limits_session(c, a) || !needs_inbox(c)) {
+    if (!needs_inbox(c) || !broker_quota_limits_session(c, a)) {
         claim_client_id(c);
         return;
     }

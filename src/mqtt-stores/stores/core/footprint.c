@@ -22,8 +22,8 @@
 #define MARGIN_DIVISOR 10u
 #define MARGIN_BYTES_MIN (128u << 20)
 #define MARGIN_DIVISOR_MIN 4u
-#define PLENTY_PERCENT 60u          /* below this use, no tenant is large enough to stop */
-#define ROOM_STEPS 256u             /* coarse, so that a node rarely has to announce its room */
+#define PLENTY_PERCENT 60u /* below this use, no tenant is large enough to stop */
+#define ROOM_STEPS 256u    /* coarse, so that a node rarely has to announce its room */
 #define LAST_ROOM_DIVISOR 4096u
 #define FRESH_USEC (20 * USEC_MSEC) /* one client can add 100 MB of state in a second */
 
@@ -138,11 +138,20 @@ static uint64_t name_bytes_max(const struct stores_client *c, struct str tenant,
     return must_stop ? 0 : max;
 }
 
-bool stores_footprint_lacks_room_for_name(const struct stores_client *c, struct str tenant,
-                                          size_t client_len, uint64_t tenant_memory_max)
+bool stores_footprint_admit_name(const struct stores_client *c, struct str tenant,
+                                 size_t client_len, uint64_t tenant_memory_max)
 {
-    return unlikely(client_len > INBOX_CHEAP_CLIENT_LEN_MAX) &&
-           name_bytes_max(c, tenant, tenant_memory_max) == 0;
+    if (likely(client_len <= INBOX_CHEAP_CLIENT_LEN_MAX))
+        return true;
+
+    /* A thousand clients can connect between two counts. */
+    _Atomic uint64_t *uncounted = &c->stores->footprints.uncounted_name_bytes;
+    uint64_t held = in_replicas(c->stores, tenant).name_bytes;
+    if (held + *uncounted >= name_bytes_max(c, tenant, tenant_memory_max))
+        return false;
+
+    *uncounted += inbox_long_name_bytes(client_len);
+    return true;
 }
 
 struct inbox_limits stores_footprint_limits(const struct stores_client *c, struct str tenant,

@@ -260,6 +260,7 @@ static void tenants_share(struct stores *s, struct cluster_view *view)
         if (!uuid_eq(&row->owner, &s->conf.node))
             tally_add_row(&tally, row->value);
     (void)publish(s->conf.loop[0], &all->table, tally_take(&tally, usec_max));
+    all->uncounted_name_bytes = 0;
 
     if (view != NULL && (has_change(own, all->announced) || has_change(all->announced, own))) {
         tenants_announce(view, own);

@@ -159,8 +159,8 @@ static void owner_found(void *arg, enum outcome outcome, const struct directory_
 static bool lacks_memory_for_session(const struct offline_subscribe *op)
 {
     return stores_footprint_lacks_memory(op->stores, op->tenant.view) ||
-           stores_footprint_lacks_room_for_name(op->stores, op->tenant.view, op->client.view.n,
-                                                budget_limit(&op->broker_tenant->memory));
+           !stores_footprint_admit_name(op->stores, op->tenant.view, op->client.view.n,
+                                        budget_limit(&op->broker_tenant->memory));
 }
 
 /* An existing session keeps its expiry and its user. */

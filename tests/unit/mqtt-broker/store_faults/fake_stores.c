@@ -786,14 +786,14 @@ bool stores_footprint_lacks_memory(const struct stores_client *c, struct str ten
     return false;
 }
 
-bool stores_footprint_lacks_room_for_name(const struct stores_client *c, struct str tenant,
-                                          size_t client_len, uint64_t tenant_memory_max)
+bool stores_footprint_admit_name(const struct stores_client *c, struct str tenant,
+                                 size_t client_len, uint64_t tenant_memory_max)
 {
     (void)c;
     (void)tenant;
     (void)client_len;
     (void)tenant_memory_max;
-    return false;
+    return true;
 }
 
 bool stores_group_is_known(const struct stores_client *c, struct str tenant,
