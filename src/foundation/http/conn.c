@@ -2,9 +2,11 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include <string.h>
 
+#include "base/hash.h"
 #include "base/mem.h"
 #include "http/server_priv.h"
 
+#define COMPARED_STRANGERS_MAX 256u
 #define CREDENTIAL_WITHIN_BYTES 16384u /* a later one counts only when the request is complete */
 
 /* libevent takes a header out of its input in two pieces, and makes three allocations for it.  A head
@@ -251,6 +253,34 @@ static struct http_conn *oldest_known_conn(struct http_server *h, const struct l
     return NULL;
 }
 
+static uint8_t address_class_of(struct evhttp_connection *ev)
+{
+    char *address;
+    uint16_t port;
+    evhttp_connection_get_peer(ev, &address, &port);
+    return (uint8_t)hash_str(str_of(address), 0);
+}
+
+/* One host can open hundreds of connections during the handshake of a load balancer.  So the address
+ * with the most connections among the oldest ones loses its oldest. */
+static struct http_conn *stranger_to_displace(struct http_server *h)
+{
+    uint16_t count[UINT8_MAX + 1] = {0};
+    struct http_conn *oldest[UINT8_MAX + 1];
+    uint8_t largest = 0;
+    size_t seen_count = 0;
+
+    list_each_item (c, &h->strangers.members, struct http_conn, member.link) {
+        if (count[c->address_class]++ == 0)
+            oldest[c->address_class] = c;
+        if (count[c->address_class] > count[largest])
+            largest = c->address_class;
+        if (++seen_count == COMPARED_STRANGERS_MAX)
+            break;
+    }
+    return seen_count > 0 ? oldest[largest] : NULL;
+}
+
 /* Chooses the connection that gives way to a new one, from the larger group.  A new connection is that of
  * a stranger until its request arrives, so idle operators must not leave strangers only one place. */
 static struct http_conn *conn_to_displace(struct http_server *h)
@@ -261,9 +291,7 @@ static struct http_conn *conn_to_displace(struct http_server *h)
         if (!c)
             c = oldest_known_conn(h, &h->sending);
     }
-    if (!c)
-        c = list_first(&h->strangers.members, struct http_conn, member.link);
-    return c;
+    return c ? c : stranger_to_displace(h);
 }
 
 void http_conn_adopt(struct http_conn *c)
@@ -273,6 +301,7 @@ void http_conn_adopt(struct http_conn *c)
     bufferevent_getcb(c->bev, NULL, NULL, NULL, &ev);
     must(ev != NULL);
     c->ev = ev;
+    c->address_class = address_class_of(ev);
 
     evhttp_connection_set_closecb(c->ev, on_closed, c);
     must(evbuffer_add_cb(bufferevent_get_input(c->bev), on_input, c) != NULL);

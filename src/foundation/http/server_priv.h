@@ -65,6 +65,7 @@ struct http_conn {
     size_t received;    /* bytes of the request, and of those that follow it */
     size_t piece_count; /* in which libevent has taken them */
     bool is_credential_checked;
+    uint8_t address_class; /* a hash of the address of the client */
     struct http_member member;
 };
 

@@ -154,3 +154,15 @@ def test_malformed_request_over_tls_gets_one_answer(w):
         answer.begin()
         assert (answer.status, answer.read()) == (400, b"this is not a request of HTTP/1.1")
     assert api_request(port, "GET", "/healthz", scheme="https", context=context) == (200, "ok\n")
+
+
+def test_connections_of_one_address_displace_each_other(w):
+    """A load balancer has connected and has yet to send its request, as during a handshake."""
+    _, port = api_node(w, "maxConnections = 8;")
+    with contextlib.ExitStack() as stack:
+        balancer = stack.enter_context(socket.create_connection(("127.0.0.1", port), DEADLINE))
+        flood = [stack.enter_context(socket.create_connection(("127.0.0.1", port), DEADLINE, ("127.0.0.2", 0))) for _ in range(30)]
+        assert flood[10].recv(1) == b""
+
+        balancer.sendall(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert balancer.recv(12) == b"HTTP/1.1 200"

@@ -9,7 +9,7 @@
 #define API_PAGE_BYTES ((size_t)4 << 20)
 
 /* The same for the filters in the description of one client, which the API also has to parse. */
-#define API_FILTERS_BYTES ((size_t)2 << 20)
+#define API_FILTERS_BYTES ((size_t)1 << 20)
 
 /* ---- subs.c ---- */
 
