@@ -165,9 +165,18 @@ static void lookup_host(struct net_resolve *r, const char *host, uint16_t port)
                                     .ai_socktype = SOCK_STREAM,
                                     .ai_protocol = IPPROTO_TCP,
                                     .ai_flags = EVUTIL_AI_NUMERICSERV};
-    struct evdns_base *dns = dns_ensure(r->loop);
     r->pending++;
     r->loop->dns_lookups++;
+
+    /* An address needs no resolver, of which a container without /etc/resolv.conf has none. */
+    struct evutil_addrinfo numeric_hints = hints, *list;
+    numeric_hints.ai_flags |= EVUTIL_AI_NUMERICHOST;
+    if (evutil_getaddrinfo(host, service, &numeric_hints, &list) == 0) {
+        lookup_host_done(0, list, r);
+        return;
+    }
+
+    struct evdns_base *dns = dns_ensure(r->loop);
     if (dns)
         (void)evdns_getaddrinfo(dns, host, service, &hints, lookup_host_done, r);
     else
