@@ -61,7 +61,7 @@ void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s
 bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
                            struct str message);
 /* With order: another member takes over the lane, but the former one still has messages of it. */
-bool inbox_lease_is_handing_over(const struct inbox_group *g, uint8_t lane);
+bool inbox_lease_is_handing_over(struct inbox_group *g, uint8_t lane);
 /* Tells whether a member with a role would get it if the lane had no stored ones. */
 bool inbox_lease_may_overtake(const struct inbox_group *g);
 /* Returns the seq for a new message in this lane. stops_pushes: later QoS 0 must wait behind it. */

@@ -10,11 +10,13 @@
  * 4. A named queue is like $share. With a single reader it is like one lane of $oshare, which belongs to
  *    the oldest member that is no viewer.
  * 5. After each command, no message waits that a member may take. */
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/groups/named_priv.h"
 
-#define LANE_TURN_MAX 16u /* leases of one lane before the next lane has its turn */
+/* leases of one lane before the next lane has its turn */
+#define LANE_TURN_MAX ((uint32_t)capacity("turn of a lane", 16, 1))
 
 static bool has_credit(const struct inbox_member *member)
 {
@@ -45,14 +47,34 @@ static struct inbox_member *oldest_member(const struct inbox_group *g)
     return NULL;
 }
 
+/* A gateway joins thousands of ordered groups with one SUBSCRIBE. Comparing all members for all lanes of
+ * each would stop the loop, so a lane gets its member when it is used. */
+static struct inbox_member *preferred_of(const struct inbox_group *g, struct inbox_lane *lane)
+{
+    if (lane->is_assigned)
+        return lane->preferred;
+
+    lane->is_assigned = true;
+    if (inbox_group_is_single(g))
+        lane->preferred = oldest_member(g);
+    else if (inbox_group_is_ordered(g))
+        lane->preferred = highest_member(g, (size_t)(lane - g->lane));
+    return lane->preferred;
+}
+
 void inbox_lease_assign_lanes(struct inbox_group *g)
 {
     for (size_t i = 0; i < g->lane_count; i++) {
         g->lane[i].search_from = 0;
-        g->lane[i].preferred = inbox_group_is_single(g)    ? oldest_member(g)
-                               : inbox_group_is_ordered(g) ? highest_member(g, i)
-                                                           : NULL;
+        g->lane[i].preferred = NULL;
+        g->lane[i].is_assigned = false;
     }
+    (void)preferred_of(g, &g->lane[0]); /* it has the single reader of a named queue */
+}
+
+static bool has_waiting(const struct inbox_lane *lane)
+{
+    return !list_empty(&lane->returned) || lane->taken < lane->next;
 }
 
 /* Tells whether the member can take a message of the lane. *out is a returned one, or NULL for the
@@ -72,10 +94,10 @@ static bool can_take(const struct inbox_group *g, struct inbox_lane *lane,
 /* $oshare: another member steps in for a message that the preferred one has declined. */
 static struct inbox_member *next_of_lane(const struct inbox_group *g, struct inbox_lane *lane)
 {
-    const struct inbox_lease *l = lane->preferred != NULL ? inbox_returned_first(g, lane) : NULL;
-    return l != NULL && inbox_retry_has_declined(lane->preferred, l)
-               ? inbox_retry_willing_member(g, l)
-               : lane->preferred;
+    struct inbox_member *preferred = has_waiting(lane) ? preferred_of(g, lane) : NULL;
+    const struct inbox_lease *l = preferred != NULL ? inbox_returned_first(g, lane) : NULL;
+    return l != NULL && inbox_retry_has_declined(preferred, l) ? inbox_retry_willing_member(g, l)
+                                                               : preferred;
 }
 
 /* The member that takes the next message of the lane, or NULL. `turn` selects among several. */
@@ -174,11 +196,6 @@ void inbox_lease_link(struct inbox_group *g, struct inbox_lease *l, struct inbox
     list_push_back(&member->leases, &l->member_link);
 }
 
-static bool has_waiting(const struct inbox_lane *lane)
-{
-    return !list_empty(&lane->returned) || lane->taken < lane->next;
-}
-
 /* returned: from can_take. */
 static struct inbox_lease *lease_next(struct inbox_apply_ctx *st, struct inbox_session *s,
                                       struct inbox_lane *lane, struct inbox_member *member,
@@ -199,7 +216,7 @@ bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, 
                            struct str message)
 {
     struct inbox_group *g = s->live->group;
-    struct inbox_member *member = g->lane[lane % g->lane_count].preferred;
+    struct inbox_member *member = preferred_of(g, &g->lane[lane % g->lane_count]);
     if (g->lane[lane % g->lane_count].has_qos0) /* it must not overtake the stored ones */
         return false;
     /* A member without credit gets it only if no other one has any. */
@@ -214,11 +231,12 @@ bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, 
     return member != NULL;
 }
 
-bool inbox_lease_is_handing_over(const struct inbox_group *g, uint8_t lane)
+bool inbox_lease_is_handing_over(struct inbox_group *g, uint8_t lane)
 {
-    const struct inbox_lane *l = &g->lane[lane % g->lane_count];
-    return l->preferred != NULL && inbox_member_takes_leases(l->preferred) && l->out_count > 0 &&
-           l->holder != l->preferred;
+    struct inbox_lane *l = &g->lane[lane % g->lane_count];
+    const struct inbox_member *preferred = preferred_of(g, l);
+    return preferred != NULL && inbox_member_takes_leases(preferred) && l->out_count > 0 &&
+           l->holder != preferred;
 }
 
 bool inbox_lease_may_overtake(const struct inbox_group *g)

@@ -36,6 +36,7 @@ struct inbox_lane {
     size_t out_count;               /* leases that members have */
     struct inbox_member *holder;    /* with order: the member that has these */
     struct inbox_member *preferred; /* with order: the member for the next leases; NULL: none */
+    bool is_assigned;               /* `preferred` is valid; always for the first lane */
     bool has_qos0;                  /* a stored QoS 0 message may be in it */
     bool is_dirty;                  /* its row must be written */
 };
