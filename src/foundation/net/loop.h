@@ -50,6 +50,9 @@ must_use int net_loop_run(struct net_loop *l);
  * with their own main loop. */
 void net_loop_turn(struct net_loop *l, usec_t sleep_usec_max);
 
+/* No timer fires in the further turns of a stopped loop, which only deliver its last messages. */
+void net_loop_end_timers(struct net_loop *l);
+
 /* Ends the loop after its current turn.  Any thread. */
 void net_loop_stop(struct net_loop *l);
 

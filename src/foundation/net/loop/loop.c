@@ -287,7 +287,7 @@ void net_timer_del(struct net_loop *l, struct net_timer *t)
  * that input cannot starve the timers. */
 static void timers_fire(struct net_loop *l)
 {
-    if (heap_deadline(&l->timers) > l->now)
+    if (heap_deadline(&l->timers) > l->now || l->has_ended_timers)
         return;
 
     usec_t slice_end = net_loop_turn_usec(l) + TIMER_SLICE_USEC;
@@ -300,6 +300,11 @@ static void timers_fire(struct net_loop *l)
         if (spent >= slice_end && spent >= NET_LOOP_LONG_TURN_USEC)
             return;
     }
+}
+
+void net_loop_end_timers(struct net_loop *l)
+{
+    l->has_ended_timers = true;
 }
 
 /* Deferred work. */

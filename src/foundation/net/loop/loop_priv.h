@@ -66,6 +66,7 @@ struct net_loop {
     const struct log *log;
     struct net_grace *grace;
     unsigned index;
+    bool has_ended_timers;
     bool is_in_turn; /* within a turn: `now` is valid */
     bool is_own_grace;
     bool has_message; /* some outbox is not empty */

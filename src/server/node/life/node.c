@@ -217,6 +217,10 @@ struct node *node_free(struct node *n)
     auth_http_stop(n->http);
     node_scrub_stop(n);
     stores_end_broadcasts(n->stores);
+
+    /* The parts above kv outlive it by some turns, in which a timer such as that of $SYS would use it. */
+    for (unsigned i = 0; i < n->loop_count; i++)
+        net_loop_end_timers(n->loop[i]);
     n->kv = kv_free(n->kv); /* ends open requests and reports this to the broker */
     stores_stop(n->stores);
     if (n->running_count)
