@@ -7,6 +7,7 @@
  * takes its place for groups and before format 6.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
  * messages after acked. Only the copies of a very large message are limited further (may_push). */
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
@@ -23,7 +24,8 @@
 /* A run of QoS 0 messages with different sizes, and its part of a limit for bytes. */
 #define MIXED_RUN_BYTES (256u << 10)
 #define MIXED_RUN_DIVISOR 16u
-#define PUSHED_BYTES_MAX (8u << 20) /* of all copies of one stored message */
+/* of all copies of one stored message */
+#define PUSHED_BYTES_MAX ((uint32_t)capacity("copies of a push", 8 << 20, 256))
 
 /* One message of the command, and what was stored for it so far. */
 struct insert {

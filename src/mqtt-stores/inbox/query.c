@@ -3,12 +3,14 @@
  *
  * A query changes no state. The host reads messages from rows: the reply starts with an outcome and
  * the keys of a scan, and the host appends the rows. */
+#include "base/capacity.h"
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/groups/named_priv.h"
 #include "inbox/queues/payload_priv.h"
 
-#define DUE_MAX 256ul             /* sessions in one command; with wills at most twice as many */
+/* sessions in one command; with wills at most twice as many */
+#define DUE_MAX capacity("due sessions", 256, 1)
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
 #define EXPIRE_MAX 4096u
 #define SESSION_ROWS 6u /* that the end of an empty session deletes */

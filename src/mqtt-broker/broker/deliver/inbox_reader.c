@@ -6,6 +6,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/inbox_reader_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/deliver/backlog_priv.h"
@@ -21,8 +22,9 @@
 #include "dist/index.h"
 #include "net/pace.h"
 
-#define QOS0_FETCH_COUNT_MAX 256
-#define SHORT_QUEUE_MAX 256 /* messages of a session that keeps up */
+#define QOS0_FETCH_COUNT_MAX ((uint32_t)capacity("fetch of QoS 0", 256, 1))
+/* messages of a session that keeps up */
+#define SHORT_QUEUE_MAX ((uint32_t)capacity("short queue", 256, 2))
 #define LIMIT_DIVISOR 16
 #define READ_AHEAD_WINDOWS 3 /* send windows that a fetch reads in advance */
 

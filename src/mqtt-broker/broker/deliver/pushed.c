@@ -3,9 +3,10 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/pushed_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 
-#define LOOP_BYTES_MAX ((size_t)4 << 20)
+#define LOOP_BYTES_MAX capacity("early pushes", 4 << 20, 512)
 #define KEEP_USEC USEC_SEC /* the client may have stopped reading, or its queue may be purged */
 
 struct broker_pushed {

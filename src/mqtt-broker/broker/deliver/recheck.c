@@ -17,6 +17,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/recheck_priv.h"
 
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/admit/access_priv.h"
@@ -28,8 +29,9 @@
 #define QUIET_USEC USEC_SEC  /* a message that was stored earlier is not on its way any more */
 #define CONTENTION_MS 10000u /* a message is rarely delayed for longer */
 #define RECHECKS_MAX 262144u /* of a loop */
-#define READS_MAX 64u        /* in progress on a loop */
-#define WRITER_SLOTS 32768u  /* a collision can hide that a topic is contended */
+/* in progress on a loop */
+#define READS_MAX ((uint32_t)capacity("reads of rechecks", 64, 1))
+#define WRITER_SLOTS 32768u /* a collision can hide that a topic is contended */
 
 /* The last publisher of a topic, as far as this loop has delivered its messages. */
 struct broker_recheck_writer {

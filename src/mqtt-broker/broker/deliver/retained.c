@@ -18,6 +18,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/retained_priv.h"
 
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/map.h"
 #include "base/mem.h"
@@ -32,9 +33,11 @@
 #include "codec/cursor.h"
 #include "dist/index.h"
 
-#define PAGE_MAX 64                        /* messages per page */
+/* messages per page */
+#define PAGE_MAX ((uint32_t)capacity("page of retained messages", 64, 1))
 #define QUEUED_BYTES_MAX ((size_t)1 << 20) /* of retained messages in the queue of a connection */
-#define STORED_MAX 1000 /* retained messages in an inbox that the session has not got yet */
+/* retained messages in an inbox that the session has not got yet */
+#define STORED_MAX ((uint32_t)capacity("retained messages in an inbox", 1000, 4))
 #define RETRY_USEC (500 * USEC_MSEC)
 #define FIRST_PAGES_BYTES_MAX (256u << 10) /* of first_page_bytes, for one connection */
 #define MSG_OVERHEAD 256                   /* more than the inbox adds to the texts of a message */

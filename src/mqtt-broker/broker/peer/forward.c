@@ -31,6 +31,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/peer/forward_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "broker/peer/batch_priv.h"
 #include "broker/peer/contact_priv.h"
@@ -41,7 +42,8 @@
 #include "dist/index.h"
 #include "net/clock.h"
 
-#define BATCH_BYTES_MAX ((size_t)8 << 20) /* a larger message gets a batch of its own */
+/* a larger message gets a batch of its own */
+#define BATCH_BYTES_MAX capacity("batch for a node", 8 << 20, 256)
 /* May wait for one node that does not answer: messages with a waiting publish, and others. */
 #define AWAITED_BYTES_MAX ((size_t)64 << 20)
 #define UNAWAITED_BYTES_MAX ((size_t)32 << 20)

@@ -15,6 +15,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/order_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "broker/core/slow_priv.h"
 #include "broker/peer/contact_priv.h"
@@ -25,7 +26,8 @@
 #include "net/clock.h"
 
 #define CHECK_USEC USEC_MSEC /* interval of checks whether the index has a pending subscription */
-#define BYTES_MAX ((size_t)1 << 20) /* of messages of one client that wait here */
+/* of messages of one client that wait here */
+#define BYTES_MAX capacity("waiting messages of a client", 1 << 20, 1024)
 
 struct broker_publish_queues *broker_order_queues_ensure(struct broker_conn *c)
 {

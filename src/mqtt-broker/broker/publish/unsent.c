@@ -10,12 +10,14 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/unsent_priv.h"
 
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/publish/publish_priv.h"
 
 #define READ_DELAY_USEC USEC_SEC
-#define READS_MAX 64u /* in progress on a loop */
+/* in progress on a loop */
+#define READS_MAX ((uint32_t)capacity("reads of unsent messages", 64, 1))
 
 struct unsent {
     struct list link;

@@ -9,12 +9,13 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/route/lookup_priv.h"
 
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "dist/index.h"
 
 /* requests in progress; further messages of a topic share the next request */
-#define IN_FLIGHT_MAX 256
+#define IN_FLIGHT_MAX ((uint32_t)capacity("lookups of routes", 256, 1))
 
 struct lookup_key {
     struct broker_tenant *tenant;

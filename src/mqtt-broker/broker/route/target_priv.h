@@ -8,6 +8,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/capacity.h"
 #include "broker/core/loop_priv.h"
 
 struct dist_node;
@@ -15,7 +16,8 @@ struct dist_receiver;
 struct dist_group;
 struct dist_filter;
 
-#define BROKER_TARGETS_MAX 65536 /* topics cached by one loop */
+/* topics cached by one loop */
+#define BROKER_TARGETS_MAX ((uint32_t)capacity("cache of topics", 65536, 2))
 
 enum broker_target_flag {
     BROKER_TARGET_NO_LOCAL =

@@ -3,11 +3,13 @@
  *
  * live.expiry_ms only tells the leader when to propose a command. It may be too early, and may differ
  * between replicas, so the result of a command never depends on it. */
+#include "base/capacity.h"
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/queues/payload_priv.h"
 
-#define PERIOD_MS 1000u       /* between two runs for one queue */
-#define RUN_DELETES_MAX 4096u /* after so many rows, another command continues */
+#define PERIOD_MS 1000u /* between two runs for one queue */
+/* after so many rows, another command continues */
+#define RUN_DELETES_MAX ((uint32_t)capacity("rows of an expiry", 4096, 2))
 /* An owner reads a few windows ahead, and commits a few acknowledgements late. */
 #define UNCOMMITTED_WINDOWS 4u
 #define UNCOMMITTED_ACKS 64u

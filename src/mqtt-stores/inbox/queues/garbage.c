@@ -6,11 +6,13 @@
  * 2. No query reads these rows: they are below `acked`, or have the incarnation of an ended session.
  * 3. Deleting a row takes more time than delivering its message. So the steps also delete the rows of a
  *    queue that drains fast, mostly after it is empty. */
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/queue_priv.h"
 
-#define AT_ONCE_MAX 1024u /* rows that are deleted by the command that removes their messages */
+/* rows that are deleted by the command that removes their messages */
+#define AT_ONCE_MAX ((uint32_t)capacity("rows deleted at once", 1024, 2))
 #define STEP_ROWS 4096u
 #define STEP_MS 8u /* between two steps */
 

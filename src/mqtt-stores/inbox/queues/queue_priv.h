@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/capacity.h"
 #include "inbox/named.h"
 #include "inbox/rows/inbox_priv.h"
 
@@ -306,7 +307,7 @@ uint64_t inbox_garbage_hash(const struct inbox_machine *m);
 void inbox_garbage_free_all(struct inbox_machine *m);
 
 /* dedup.c */
-#define INBOX_SEEN_KEPT_MIN 1024u
+#define INBOX_SEEN_KEPT_MIN ((uint32_t)capacity("remembered exchanges", 1024, 1))
 #define INBOX_SEEN_KEPT_MAX 262144u
 #define INBOX_SEEN_KEPT_MS 600000u /* longer than publishers take to reconnect after a failure */
 #define INBOX_SEEN_FORGET_MAX 4u   /* exchanges for each new one */

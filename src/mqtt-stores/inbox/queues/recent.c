@@ -7,11 +7,12 @@
  *
  * 1. The copies are not replicated, and any of them may be missing.
  * 2. A row BACKLOG never changes. No copy outlives its group in this machine. */
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/lanes_priv.h"
 
-#define BYTES_MAX (4u << 20)
+#define BYTES_MAX ((uint32_t)capacity("cache of recent rows", 4 << 20, 1024))
 #define ROW_BYTES_MAX (16u << 10)
 #define KEEP_MS 1000u /* a group that has stopped must not take the room of the others */
 

@@ -1,12 +1,13 @@
 /* Implements payload_cache_priv.h. An id never names other bytes, so no entry can be outdated.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/budget.h"
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "codec/msg.h"
 #include "stores/core/stores_priv.h"
 
-#define BYTES_MAX (32u << 20)
+#define BYTES_MAX ((uint32_t)capacity("cache of payloads", 32 << 20, 1024))
 #define BUDGET_DIVISOR 16u
 #define KEEP_USEC USEC_SEC
 

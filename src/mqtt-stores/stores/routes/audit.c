@@ -10,12 +10,13 @@
 
 #include <stdlib.h>
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "stores/core/op_priv.h"
 #include "stores/routes/route_priv.h"
 #include "stores/core/stores_priv.h"
 
-#define PAGE_ROUTES 1000u
+#define PAGE_ROUTES ((uint32_t)capacity("page of an audit", 1000, 1))
 #define PAGE_PAUSE_USEC (300 * USEC_MSEC) /* so the audit takes the same small share in any fleet */
 #define HASTY_PAUSE_USEC (10 * USEC_MSEC) /* after a removal, as further ones are likely */
 #define PASS_PAUSE_USEC (30 * USEC_SEC)

@@ -7,13 +7,14 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/routes/local_route_priv.h"
 
+#include "base/capacity.h"
 #include "dist/owner.h"
 #include "stores/core/stores_priv.h"
 
 #define RECHECK_DELAY_USEC USEC_SEC /* several members often come back at the same time */
 #define SWEEP_USEC (60 * USEC_SEC)
 #define STEP_PAUSE_USEC (2 * USEC_MSEC)
-#define STEP_FILTERS 4096
+#define STEP_FILTERS ((uint32_t)capacity("step of local routes", 4096, 1))
 
 void stores_route_lost(struct stores *s, const struct dist_route *r)
 {

@@ -7,13 +7,14 @@
  * 1. An answer is complete, or there is none.
  *
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/capacity.h"
 #include "codec/cursor.h"
 #include "dist/dist.h"
 #include "stores/routes/match_priv.h"
 #include "stores/core/op_priv.h"
 #include "stores/core/stores_priv.h"
 
-#define PAGE_ROUTES 2000u
+#define PAGE_ROUTES ((uint32_t)capacity("page of a match", 2000, 1))
 #define TURN_USEC (2 * USEC_MSEC)
 
 struct match {

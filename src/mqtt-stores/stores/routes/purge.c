@@ -4,10 +4,11 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/routes/purge_priv.h"
 
+#include "base/capacity.h"
 #include "stores/core/op_priv.h"
 #include "stores/core/stores_priv.h"
 
-#define PAGE_ROUTES 1000u
+#define PAGE_ROUTES ((uint32_t)capacity("page of a purge", 1000, 1))
 
 struct run {
     struct stores_op op;

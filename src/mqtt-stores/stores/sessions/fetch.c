@@ -9,6 +9,7 @@
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/budget.h"
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "codec/msg.h"
 #include "stores/sessions/group_priv.h"
@@ -16,8 +17,9 @@
 #include "stores/core/op_priv.h"
 #include "stores/core/stores_priv.h"
 
-#define SHARED_COUNT_MAX 256      /* of one fetch; each takes a query */
-#define KEPT_BYTES_MAX (8u << 20) /* of one loop */
+#define SHARED_COUNT_MAX 256 /* of one fetch; each takes a query */
+/* of one loop */
+#define KEPT_BYTES_MAX ((uint32_t)capacity("kept shared messages", 8 << 20, 1024))
 /* So a client that stops reading frees the memory, and purged messages are not sent much later. */
 #define KEEP_USEC USEC_SEC
 

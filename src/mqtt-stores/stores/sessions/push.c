@@ -8,6 +8,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include <inttypes.h>
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "cluster/parcel.h"
@@ -24,7 +25,7 @@
 #include "stores/core/stores_priv.h"
 
 /* of the QoS 0 messages that wait for an attach on one loop; further ones are dropped */
-#define DEFERRED_BYTES_MAX 8388608u
+#define DEFERRED_BYTES_MAX ((uint32_t)capacity("deferred pushes", 8388608, 512))
 
 struct effect_message {
     struct net_message message;

@@ -11,6 +11,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/upkeep/orphan_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "dist/dist.h"
@@ -30,8 +31,9 @@
 #define SEARCH_USEC (30 * USEC_SEC) /* interval of searches without an event */
 #define RESUME_USEC (2 * USEC_MSEC)
 #define REROUTE_USEC (600 * USEC_SEC) /* ranges of sessions may be in a salvage too */
-#define SESSIONS_MAX 1000u            /* per command; applying them takes some milliseconds */
-#define ROUTES_MAX 1000u
+/* per command; applying them takes some milliseconds */
+#define SESSIONS_MAX ((uint32_t)capacity("orphaned sessions", 1000, 1))
+#define ROUTES_MAX ((uint32_t)capacity("orphaned routes", 1000, 1))
 
 /* A range whose leader is on this loop. */
 struct led_range {

@@ -1,0 +1,8 @@
+/* The sizes of internal tables, pages and batches.  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include <stddef.h>
+
+/* Returns `usual`. The simulator replaces this function and returns any size from `least` on, so that a
+ * few messages reach the code for a full table. The size for one name never changes in a cluster. */
+size_t capacity(const char *name, size_t usual, size_t least) __attribute__((const));
