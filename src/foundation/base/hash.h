@@ -4,7 +4,7 @@
 #include "base/str.h"
 
 /* XXH3 with 64 bits.  Use a random seed chosen at the start, so that peers cannot produce
- * collisions. */
+ * collisions.  Pass a small number through hash_u64 first: as a seed, it can cancel a short text. */
 uint64_t hash_bytes(const void *p, size_t n, uint64_t seed);
 
 static inline uint64_t hash_str(struct str s, uint64_t seed)

@@ -97,7 +97,7 @@ static uint32_t first_sub_id(const struct session_queued *queued)
 
 static uint64_t state_hash(const struct session_queued *queued)
 {
-    return hash_str(queued->msg->topic, first_sub_id(queued));
+    return hash_str(queued->msg->topic, hash_u64(first_sub_id(queued)));
 }
 
 static bool state_eq(const void *item, const void *key)

@@ -35,9 +35,15 @@ void broker_topics_add(struct map *m, void *item)
         map_put(m, (uintptr_t)item, item);
 }
 
+/* With small seeds, short texts collide: t/1 with the identifier 2 would be t/7 without one. */
+static uint64_t mark_key(struct str topic, uint32_t sub_id)
+{
+    return hash_str(topic, hash_u64(sub_id));
+}
+
 void broker_overtaken_unmark(struct broker_overtaken *o, struct str topic, uint32_t sub_id)
 {
-    uint64_t hash = hash_str(topic, sub_id);
+    uint64_t hash = mark_key(topic, sub_id);
     const void *mark = map_find(&o->marks, hash, is_any, NULL);
     if (mark != NULL)
         must(map_del(&o->marks, hash, mark));
@@ -47,7 +53,7 @@ static void mark_put(struct broker_overtaken *o, struct str topic, uint32_t sub_
 {
     broker_overtaken_unmark(o, topic, sub_id);
     if (o->marks.count < MARKS_MAX)
-        map_put(&o->marks, hash_str(topic, sub_id), (void *)(uintptr_t)o->last_mark);
+        map_put(&o->marks, mark_key(topic, sub_id), (void *)(uintptr_t)o->last_mark);
 }
 
 void broker_overtaken_mark(struct broker_conn *c, const struct codec_msg *msg,
@@ -66,5 +72,5 @@ void broker_overtaken_mark(struct broker_conn *c, const struct codec_msg *msg,
 bool broker_overtaken_has(const struct broker_overtaken *o, struct str topic, uint32_t sub_id,
                           uint64_t after_mark)
 {
-    return (uintptr_t)map_find(&o->marks, hash_str(topic, sub_id), is_any, NULL) > after_mark;
+    return (uintptr_t)map_find(&o->marks, mark_key(topic, sub_id), is_any, NULL) > after_mark;
 }
