@@ -1,0 +1,71 @@
+/* When the cluster was healthy, and whom a fault concerns.  SPDX-License-Identifier: Apache-2.0 */
+#include "sim/model/model.h"
+
+static struct span span_of(const struct fault *f)
+{
+    return (struct span){f->line->at, usec_add(f->ended_at, MODEL_RECOVERY_USEC)};
+}
+
+bool is_healthy(const struct model *m, struct span s)
+{
+    array_each (f, m->faults)
+        if (spans_meet(span_of(f), s))
+            return false;
+    return true;
+}
+
+/* GUARANTEES, "The rule", holds when one node fails. A faulty link concerns the nodes at its ends, and is
+ * one failure for the others. */
+bool is_concerned(const struct model *m, uint32_t node, struct span s)
+{
+    uint32_t failed = 0;
+    array_each (f, m->faults) {
+        if (!spans_meet(span_of(f), s))
+            continue;
+        if ((f->line->nodes >> (node - 1) & 1) || (failed != 0 && failed != f->line->nodes))
+            return true;
+        failed = f->line->nodes;
+    }
+    return false;
+}
+
+bool has_fault_named(const struct model *m, const char *name, struct span s)
+{
+    array_each (f, m->faults)
+        if (spans_meet(span_of(f), s) && str_eq(str_of(f->line->name), str_of(name)))
+            return true;
+    return false;
+}
+
+usec_t next_quiet(const struct model *m, usec_t at)
+{
+    array_each (quiet, m->quiets)
+        if (quiet->at >= at)
+            return quiet->at;
+    return USEC_NEVER;
+}
+
+usec_t settled_at(const struct model *m, usec_t sent_at)
+{
+    usec_t soon = usec_add(sent_at, MODEL_PROMPT_USEC);
+    return is_healthy(m, (struct span){sent_at, soon}) ? soon : next_quiet(m, soon);
+}
+
+static bool ends_later_session(const struct connection *c)
+{
+    for (const struct connection *later = c->next; later && c->connect->clean; later = later->next)
+        if (is_persistent(later))
+            return true;
+    return false;
+}
+
+usec_t first_abandoned_at(const struct model *m)
+{
+    usec_t first = USEC_NEVER;
+    array_each (c, m->connections)
+        if (c->accepted_at == USEC_NEVER && c->ending != ENDING_BROKEN &&
+            (c->ending == ENDING_VANISHED || ends_later_session(c)) &&
+            is_concerned(m, c->connect->node, life_of(c)))
+            first = usec_min(first, c->ended_at);
+    return first;
+}

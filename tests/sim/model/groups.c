@@ -1,0 +1,213 @@
+/* A shared subscription or a named queue gives each message to one member, and an ordered group keeps the
+ * order of each publisher.  SPDX-License-Identifier: Apache-2.0 */
+#include "sim/model/model.h"
+
+static bool is_queue(const struct group *g)
+{
+    return g->declared_at != USEC_NEVER;
+}
+
+/* GUARANTEES, "Shared subscriptions": the queue "lasts while a session subscribes to it". A member with
+ * QoS 0 may take and lose what comes while no other one does. */
+static usec_t kept_until(const struct group *g, usec_t from)
+{
+    usec_t until = from;
+    for (bool has_grown = true; has_grown;) {
+        has_grown = false;
+        array_each (sub, g->members)
+            if (sub->line->qos > 0 && sub->certain.from <= until && sub->certain.until > until) {
+                until = sub->certain.until;
+                has_grown = true;
+            }
+    }
+    return until;
+}
+
+static bool has_member_with_qos(const struct group *g, uint32_t qos, struct span when)
+{
+    array_each (sub, g->members)
+        if (sub->line->qos == qos && spans_meet(sub->possible, when))
+            return true;
+    return false;
+}
+
+/* GUARANTEES, "Shared subscriptions": a message of QoS 2 "waits for this member", or "ends with the session". */
+static bool may_stay_with_member(const struct group *g, const struct message *msg, usec_t at)
+{
+    struct span when = {msg->effect.from, at};
+    if (is_queue(g) || msg->line->qos < 2)
+        return false;
+
+    array_each (sub, g->members) {
+        const struct session *s = sub->connection->session;
+        if (sub->line->qos == 2 && spans_meet(sub->possible, when) &&
+            (!s || s->certain.until < at || !connection_at(s->client, at)))
+            return true;
+    }
+    return false;
+}
+
+/* GUARANTEES, "A message that keeps failing": it waits up to minutes after several returns. Each end of a
+ * member's connection may be one. */
+static bool may_wait_after_failures(const struct group *g, const struct message *msg, usec_t at)
+{
+    unsigned count = 0;
+    array_each (sub, g->members)
+        for (const struct connection *c = sub->connection; c && c->connect->at < at; c = c->next)
+            count += c->ended_at >= msg->effect.from && c->ended_at < at;
+    return count > 3;
+}
+
+static bool has_reader_at(const struct group *g, const struct message *msg, usec_t at)
+{
+    array_each (sub, g->members) {
+        const struct connection *c = connection_at(sub->connection->client, at);
+        if (sub->line->qos > 0 && span_has(sub->certain, at) && c &&
+            c->accepted_at + 10 * USEC_SEC < at && !may_be_too_large(msg, c->client))
+            return true;
+    }
+    return false;
+}
+
+static bool is_finished(const struct group *g, const struct message *msg)
+{
+    array_each (d, msg->deliveries)
+        if (d->group == g && (d->line->qos != 1 || d->acknowledged_at != USEC_NEVER))
+            return true;
+    return false;
+}
+
+static void check_due(struct model *m, const struct group *g, const struct message *msg)
+{
+    /* QUEUES: "It exists without readers", and "stores messages of every QoS". */
+    usec_t kept = is_queue(g) ? USEC_NEVER : kept_until(g, msg->effect.from);
+    bool is_stored = is_queue(g) ? g->declared_at < msg->effect.from : msg->line->qos > 0;
+    if (!msg->is_certain || !is_stored || kept <= msg->effect.until || msg->line->size == 0)
+        return;
+
+    m->result->due_count++;
+    const struct history_line *last = NULL;
+    array_each (quiet, m->quiets)
+        if (span_has((struct span){msg->effect.until, kept}, quiet->at) &&
+            has_reader_at(g, msg, quiet->at))
+            last = quiet;
+    if (!last || is_finished(g, msg) || m->queue_limit != 0)
+        return;
+
+    /* QUEUES, "Reading": "A reader with QoS 0 empties the queue if no session subscribes with QoS 1." */
+    bool may_be_emptied = is_queue(g) && has_member_with_qos(g, 0, (struct span){0, last->at});
+    if (may_be_emptied || may_have_expired(msg, last->at) ||
+        may_stay_with_member(g, msg, last->at) || may_wait_after_failures(g, msg, last->at))
+        return;
+
+    model_report(m, last->at,
+                 is_last_word(msg) ? "missing: sent before DISCONNECT" : "missing: group",
+                 "no member of %s finishes message %u", g->name, msg->line->message);
+}
+
+/* Tells whether the node has certainly got the acknowledgement, and has had the time to store it. */
+static bool is_settled(const struct model *m, const struct delivery *d)
+{
+    usec_t at = usec_add(d->line->qos == 0 ? d->line->at : d->acknowledged_at, MODEL_PROMPT_USEC);
+    return at < d->connection->ended_at && !d->connection->has_stalled &&
+           is_healthy(m, (struct span){d->message->effect.from, at});
+}
+
+static void check_repetitions(struct model *m, const struct group *g, const struct message *msg)
+{
+    const struct delivery *first = NULL;
+    array_each (d, msg->deliveries) {
+        if (d->group != g)
+            continue;
+
+        bool is_one_exchange = msg->connection->session == msg->last_connection->session;
+        if (first && first->line->qos == 2 && is_one_exchange && !is_will(msg))
+            model_report(m, d->line->at,
+                         msg->send_count > 1 ? "twice: QoS 2, repeated publish"
+                                             : "twice: group, QoS 2",
+                         "%s gives message %u to %s, and then to %s", g->name, msg->line->message,
+                         first->line->client, d->line->client);
+        else if (first && msg->send_count == 1 && is_settled(m, first))
+            model_report(m, d->line->at, "twice: group",
+                         "%s gives message %u to %s, and then to %s", g->name, msg->line->message,
+                         first->line->client, d->line->client);
+        first = d;
+    }
+}
+
+/* ---- ordered groups ---- */
+
+static const struct delivery *first_delivery(const struct group *g, const struct message *msg)
+{
+    array_each (d, msg->deliveries)
+        if (d->group == g)
+            return d;
+    return NULL;
+}
+
+/* GUARANTEES, "Ordered groups": the messages move on when a member has "returned those that it has", which
+ * it may still read afterwards. "Later messages overtake a QoS 2 message that waits for a disconnected member." */
+static bool may_be_overtaken(const struct model *m, const struct delivery *d)
+{
+    const struct connection *c = d->connection;
+    if (d->line->qos == 0 || d->message->line->qos == 0 || may_be_late(m, d->message))
+        return true;
+
+    /* Its first PUBLISH may have come before the group, which then gets only the duplicate. */
+    usec_t sent_at = d->message->effect.from;
+    if (d->message->send_count > 1 && kept_until(d->group, sent_at) == sent_at)
+        return true;
+    if (end_at_broker(m, c).from <= d->line->at)
+        return true;
+    return d->line->qos == 2 && c->accepted_at > d->message->effect.from;
+}
+
+static bool is_too_large_for_a_member(const struct group *g, const struct message *msg)
+{
+    array_each (sub, g->members)
+        if (may_be_too_large(msg, sub->connection->client))
+            return true;
+    return false;
+}
+
+static void check_lanes(struct model *m, const struct group *g)
+{
+    ARRAY(const struct delivery) firsts = {0};
+    array_each (msg, m->messages) {
+        const struct delivery *d = first_delivery(g, msg);
+        if (d && !is_will(msg))
+            array_add(m, firsts, d);
+    }
+
+    array_each (d, firsts)
+        array_each (before, firsts) {
+            const struct message *early = d->message, *late = before->message;
+            if (before->line > d->line || late->line <= early->line || late->line->qos == 0 ||
+                late->connection != early->connection || may_be_overtaken(m, d))
+                continue;
+            const char *kind = early->line->qos > late->line->qos
+                                   ? "order: group, QoS 1 passes QoS 2"
+                                   : "order: group";
+            if (is_too_large_for_a_member(g, early))
+                kind = "order: group, too large for a member";
+            model_report(m, d->line->at, kind, "%s gets message %u of %s after %s got %u",
+                         d->line->client, early->line->message, g->name, before->line->client,
+                         late->line->message);
+        }
+}
+
+void check_groups(struct model *m)
+{
+    array_each (g, m->groups) {
+        array_each (msg, m->messages) {
+            if (!filter_matches(g->filter, msg->topic->name))
+                continue;
+            m->topic_in_check = msg->topic->name;
+            check_due(m, g, msg);
+            check_repetitions(m, g, msg);
+        }
+        m->topic_in_check = NULL;
+        if (g->is_ordered)
+            check_lanes(m, g);
+    }
+}

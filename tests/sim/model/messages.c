@@ -1,0 +1,136 @@
+/* Derives whether and when each message takes effect, and by which way it has reached a client.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "sim/model/model.h"
+
+#define HEADER_BYTES_MAX 64 /* of a PUBLISH, beside its topic and payload */
+#define DISCONNECT_WITH_WILL 4
+
+bool may_have_expired(const struct message *msg, usec_t at)
+{
+    /* The interval counts in whole seconds. */
+    return msg->line->expiry > 0 && at >= msg->effect.from + (msg->line->expiry - 1) * USEC_SEC;
+}
+
+bool may_be_too_large(const struct message *msg, const struct client *client)
+{
+    size_t size = msg->line->size + strlen(msg->topic->name) + HEADER_BYTES_MAX;
+    for (const struct connection *c = client->first; c && size > 2 * HEADER_BYTES_MAX; c = c->next)
+        if (c->connect->size != 0 && size > c->connect->size)
+            return true;
+    return false;
+}
+
+/* GUARANTEES, "The rule": "A publisher moves away from a node that hangs, is cut off or has a sick network.
+ * A message that this node has not acknowledged can arrive late." */
+bool may_be_late(const struct model *m, const struct message *msg)
+{
+    const struct connection *c = msg->connection;
+    bool is_acknowledged_there = msg->answered_at != USEC_NEVER && msg->send_count == 1;
+    return !is_will(msg) && !is_acknowledged_there && c->ended_at != USEC_NEVER &&
+           is_concerned(m, c->connect->node, (struct span){msg->line->at, c->ended_at});
+}
+
+/* A client that stays, or that leaves with DISCONNECT, has given the node all that it has sent before. */
+static bool has_reached_node(const struct message *msg, usec_t settled)
+{
+    const struct connection *c = msg->last_connection;
+    if (!c->session || c->has_stalled || msg->send_count > 1)
+        return false;
+    return c->ended_at > settled || (c->disconnect && c->ending == ENDING_CLOSED);
+}
+
+static void publish_derive(const struct model *m, struct message *msg)
+{
+    usec_t sent_at = msg->line->at;
+    if (msg->answered_at != USEC_NEVER) {
+        msg->effect = (struct span){sent_at, msg->answered_at};
+        msg->is_certain = !msg->is_refused;
+        /* DIFFERENCES, "Publishing": "When a publish fails although a subscriber has the message or may
+         * still get it, the broker does not refuse it." */
+        msg->is_impossible = msg->is_refused && msg->send_count == 1;
+        return;
+    }
+
+    /* GUARANTEES, "The rule": "QoS 0 can be lost under overload or when a node fails". */
+    usec_t last_sent_at = msg->send_count == 1 ? sent_at : msg->last_connection->ended_at;
+    if (msg->last_connection->session)
+        last_sent_at = usec_max(last_sent_at, msg->last_connection->accepted_at);
+    msg->effect = (struct span){sent_at, settled_at(m, last_sent_at)};
+    msg->is_certain = is_healthy(m, msg->effect) && has_reached_node(msg, msg->effect.until);
+}
+
+/* MQTT-3.1.2-8, and MQTT-3.1.3-9 for the Will Delay Interval. */
+static void will_derive(const struct model *m, struct message *will)
+{
+    const struct connection *c = will->connection, *next = c->next;
+    struct span end = end_at_broker(m, c);
+    usec_t delay = usec_min(will->line->delay, c->connect->expiry) * USEC_SEC;
+
+    /* A Clean Start ends the session, and so the delay. */
+    usec_t from = usec_add(end.from, usec_until(USEC_SEC, delay));
+    for (const struct connection *later = next; later; later = later->next)
+        if (later->connect->clean || !later->session || !later->is_present)
+            from = usec_min(from, usec_max(end.from, later->connect->at));
+    will->effect = (struct span){from, settled_at(m, usec_add(end.until, delay))};
+
+    bool is_withdrawn = c->disconnect && c->disconnect->code != DISCONNECT_WITH_WILL;
+    bool is_orderly =
+        c->ending == ENDING_CLOSED && end.from == (c->disconnect ? c->disconnect->at : 0);
+    bool has_returned = delay > 0 && next && next->is_present && next->accepted_at < from;
+    bool may_return = delay > 0 && next && next->connect->at <= will->effect.until;
+    bool is_calm = is_healthy(m, (struct span){end.from, will->effect.until});
+
+    /* DIFFERENCES, "Subscriptions and sessions", lets the node discard what came before the CONNACK. */
+    will->is_impossible = from == USEC_NEVER || (c->code != 0 && !c->session) ||
+                          (is_calm && (has_returned || (is_withdrawn && is_orderly && c->session)));
+
+    /* GUARANTEES, "The picture of a connected application": when a node stops, the will of a persistent
+     * session "waits 30 seconds for the client". */
+    bool may_wait = is_persistent(c) && has_fault_named(m, "stop", life_of(c));
+    will->is_certain = c->session && !is_withdrawn && !may_return && !may_wait &&
+                       will->effect.until <= m->ended_at && (will->line->qos > 0 || is_calm);
+}
+
+/* ---- deliveries ---- */
+
+static struct group *group_of(const struct delivery *d)
+{
+    struct group *group = NULL;
+    array_each (sub, d->connection->client->subscriptions)
+        if (sub->group && sub->line->at <= d->line->at &&
+            filter_matches(sub->filter, d->line->topic))
+            group = sub->group;
+    return group;
+}
+
+/* A copy has RETAIN if a SUBSCRIBE has asked for it. GUARANTEES, "The picture of a connected application",
+ * allows another one: "the subscriber gets the stored one again with QoS 0". */
+static bool may_be_copy(const struct delivery *d)
+{
+    if (d->group || (d->message && !d->message->line->retain))
+        return false;
+    if (d->line->qos == 0)
+        return true;
+
+    array_each (sub, d->connection->client->subscriptions)
+        if (d->line->retain && sub->line->handling != 2 && sub->line->at <= d->line->at &&
+            filter_matches(sub->filter, d->line->topic))
+            return true;
+    return false;
+}
+
+void messages_derive(struct model *m)
+{
+    array_each (msg, m->messages) {
+        if (is_will(msg))
+            will_derive(m, msg);
+        else
+            publish_derive(m, msg);
+    }
+
+    array_each (c, m->connections)
+        array_each (d, c->deliveries) {
+            d->group = group_of(d);
+            d->may_be_copy = may_be_copy(d);
+        }
+}

@@ -1,0 +1,261 @@
+/* What follows from a history about connections, sessions, subscriptions and messages.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * A client sees neither when a packet takes effect, nor whether one without an answer does. So most
+ * facts have two spans: one in which they are certain, and a wider one in which they are possible. The
+ * model demands what is certain, and allows what is possible. */
+#pragma once
+
+#include "base/arena.h"
+#include "sim/model/check.h"
+
+/* While nothing fails, a packet takes effect within this time. */
+#define MODEL_PROMPT_USEC (1500 * USEC_MSEC)
+
+/* After a fault, the nodes may be busy with it for this long. LIMITS, "How long a publish waits", has
+ * 30 seconds as the longest wait, and TCP needs some more to notice that a link is back. */
+#define MODEL_RECOVERY_USEC (40 * USEC_SEC)
+
+/* A growing array of pointers. */
+#define ARRAY(type)                                                                                \
+    struct {                                                                                       \
+        type **at;                                                                                 \
+        size_t count, cap;                                                                         \
+    }
+#define array_add(m, array, item)                                                                  \
+    ((array).at = model_grow((m), (array).at, &(array).cap, (array).count),                        \
+     (array).at[(array).count++] = (item))
+#define array_each(x, array)                                                                       \
+    for (__typeof__(*(array).at) *x##_at = (array).at, x;                                          \
+         x##_at && x##_at < (array).at + (array).count && (x = *x##_at, true); x##_at++)
+
+struct span {
+    usec_t from, until;
+};
+
+struct fault {
+    const struct history_line *line;
+    usec_t ended_at;
+};
+
+enum ending { ENDING_NONE, ENDING_CLOSED, ENDING_VANISHED, ENDING_BROKEN, ENDING_UNANSWERED };
+
+struct connection {
+    const struct history_line *connect;
+    struct client *client;
+    struct connection *previous, *next; /* of its client */
+    struct session *session;            /* NULL: no CONNACK has accepted it */
+    usec_t accepted_at, ended_at;       /* as the client has seen them, or USEC_NEVER */
+    enum ending ending;
+    uint32_t code; /* of a refusal, or of the DISCONNECT of its node */
+    const struct history_line *disconnect;
+    struct message *will;
+    bool is_present, has_stalled;
+    ARRAY(struct request) requests;
+    ARRAY(struct delivery) deliveries;
+};
+
+struct session {
+    struct client *client;
+    struct span certain, possible;
+    struct connection *first, *last;
+};
+
+struct client {
+    const char *name;
+    struct connection *first, *last;
+    ARRAY(struct session) sessions;
+    ARRAY(struct subscription) subscriptions;
+    ARRAY(const struct history_line) drops;
+};
+
+/* A PUBLISH, SUBSCRIBE or UNSUBSCRIBE that demands an answer. */
+struct request {
+    const struct history_line *line;
+    usec_t answered_at;
+    uint32_t code;
+};
+
+struct subscription {
+    const struct history_line *line;
+    struct connection *connection;
+    const struct request *request;
+    const char *filter;
+    struct group *group; /* NULL: it is not shared */
+    struct span certain, possible;
+    usec_t unsubscribed_at; /* at the latest; a SUBSCRIBE that replaces it does not count */
+};
+
+struct group {
+    const char *name;   /* the whole topic filter */
+    const char *filter; /* of its messages */
+    bool is_ordered;
+    usec_t declared_at; /* of a named queue; USEC_NEVER: it is none */
+    ARRAY(struct subscription) members;
+};
+
+struct topic {
+    const char *name;
+    ARRAY(struct message) messages;
+};
+
+struct message {
+    const struct history_line *line; /* its first PUBLISH, or the will */
+    struct topic *topic;
+    struct connection *connection, *last_connection; /* of the first and the last PUBLISH */
+    uint32_t send_count;
+    usec_t answered_at; /* USEC_NEVER: it has no PUBACK or PUBREC */
+    bool is_refused;
+
+    struct span effect; /* if it takes effect, then within this span */
+    bool is_certain;    /* it does */
+    bool is_impossible; /* it must not */
+    ARRAY(struct delivery) deliveries;
+};
+
+struct delivery {
+    const struct history_line *line;
+    struct connection *connection;
+    struct message *message; /* NULL: its payload is empty */
+    struct group *group;     /* through which it came, or NULL */
+    usec_t acknowledged_at;
+    usec_t idle_usec; /* for which its connection had had nothing to read or acknowledge */
+    bool may_be_copy; /* of the stored retained message */
+};
+
+struct model {
+    struct history *history;
+    struct check_result *result;
+    struct arena arena;
+    uint32_t node_count, queue_limit;
+    usec_t ended_at;
+    usec_t abandoned_at; /* from first_abandoned_at */
+    ARRAY(struct client) clients;
+    ARRAY(struct connection) connections;
+    ARRAY(struct message) messages;
+    ARRAY(struct topic) topics;
+    ARRAY(struct group) groups;
+    ARRAY(struct fault) faults;
+    ARRAY(const struct history_line) quiets;
+    const char *topic_in_check; /* for the findings; may be NULL */
+    struct map index;           /* of read.c */
+};
+
+static inline bool span_has(struct span s, usec_t at)
+{
+    return s.from <= at && at <= s.until;
+}
+
+static inline bool span_covers(struct span outer, struct span inner)
+{
+    return outer.from <= inner.from && inner.until <= outer.until;
+}
+
+static inline bool spans_meet(struct span a, struct span b)
+{
+    return a.from <= b.until && b.from <= a.until;
+}
+
+static inline bool is_will(const struct message *msg)
+{
+    return msg->line->kind == HISTORY_WILL;
+}
+
+/* Its publisher has said DISCONNECT without waiting for an answer. */
+static inline bool is_last_word(const struct message *msg)
+{
+    const struct connection *c = msg->last_connection;
+    return !is_will(msg) && msg->answered_at == USEC_NEVER && c->disconnect &&
+           c->ended_at <= msg->effect.until;
+}
+
+/* ---- check.c ---- */
+
+void *model_new(struct model *m, size_t size);
+void *model_grow(struct model *m, void *items, size_t *cap, size_t count);
+
+/* `kind` is a rule, and may be followed by ": " and circumstances. */
+void model_report(struct model *m, usec_t at, const char *kind, const char *format, ...)
+    print_like(4, 5);
+
+bool filter_matches(const char *filter, const char *topic);
+
+/* ---- read.c ---- */
+
+void model_read(struct model *m);
+struct connection *model_connection(const struct model *m, uint32_t number);
+
+/* ---- faults.c ---- */
+
+/* Tells whether no fault and no recovery from one meets the span. */
+bool is_healthy(const struct model *m, struct span s);
+
+/* Tells whether a client of this node may notice faults in the span: one is at the node, or together they
+ * leave no healthy majority. */
+bool is_concerned(const struct model *m, uint32_t node, struct span s);
+
+/* When a client first vanishes, or gives up a Clean Start, while its CONNECT waits at a node that fails. */
+usec_t first_abandoned_at(const struct model *m);
+
+bool has_fault_named(const struct model *m, const char *name, struct span s);
+
+/* The first quiet moment from then on, or USEC_NEVER. */
+usec_t next_quiet(const struct model *m, usec_t at);
+
+/* By when a packet of that time has taken effect, if it does. */
+usec_t settled_at(const struct model *m, usec_t sent_at);
+
+/* ---- sessions.c ---- */
+
+static inline bool is_persistent(const struct connection *c)
+{
+    return c->connect->expiry > 0;
+}
+
+static inline struct span life_of(const struct connection *c)
+{
+    return (struct span){c->connect->at, c->ended_at};
+}
+
+/* LIMITS, "Links that fail": of two connections, "If they began within half a second and the first had no
+ * CONNACK, either can stay." */
+static inline bool has_rival_before(const struct connection *c)
+{
+    for (const struct connection *early = c->previous; early; early = early->previous) {
+        if (early->connect->at + 500 * USEC_MSEC < c->connect->at)
+            return false;
+        if (early->accepted_at == USEC_NEVER)
+            return true;
+    }
+    return false;
+}
+
+/* When the broker takes the connection for ended. */
+struct span end_at_broker(const struct model *m, const struct connection *c);
+
+/* The connection of this client that is accepted and open then, or NULL. */
+struct connection *connection_at(const struct client *client, usec_t at);
+
+void sessions_derive(struct model *m);
+
+/* ---- messages.c ---- */
+
+void messages_derive(struct model *m);
+
+/* Tells whether the message may have expired by then. */
+bool may_have_expired(const struct message *msg, usec_t at);
+
+/* Tells whether it may exceed the Maximum Packet Size of a connection of this client. */
+bool may_be_too_large(const struct message *msg, const struct client *client);
+
+/* Tells whether its publisher has moved on while a failed node may still have had the message. */
+bool may_be_late(const struct model *m, const struct message *msg);
+
+/* ---- the checks ---- */
+
+void check_connections(struct model *m);
+void check_unwanted(struct model *m);
+void check_missing(struct model *m);
+void check_order(struct model *m);
+void check_groups(struct model *m);
+void check_retained(struct model *m);

@@ -1,0 +1,84 @@
+/* A session gets the messages of one publisher, topic and QoS in their order, and a will before the birth
+ * of the next connection.  SPDX-License-Identifier: Apache-2.0 */
+#include "sim/model/model.h"
+
+/* The first time that this client has got the message live, or NULL. GUARANTEES, "The rule": "a QoS 1
+ * duplicate can follow later messages". */
+static const struct delivery *first_delivery(const struct message *msg, const struct client *client)
+{
+    array_each (d, msg->deliveries)
+        if (d->connection->client == client)
+            return d->group || d->may_be_copy ? NULL : d;
+    return NULL;
+}
+
+/* Tells whether `early` has to come before `late`, which is of the same client and topic. */
+static bool must_precede(const struct model *m, const struct message *early,
+                         const struct message *late)
+{
+    if (is_will(late))
+        return !is_will(early) && early->connection == late->connection &&
+               early->line->qos == late->line->qos && early->answered_at != USEC_NEVER &&
+               early->send_count == 1;
+
+    /* GUARANTEES, "The picture of a connected application": "A will comes before the birth of the next
+     * connection. [...] Only messages without RETAIN before that one can pass the will." */
+    if (is_will(early))
+        return late->line->retain && early->connection->session && early->line->delay == 0 &&
+               late->connection->connect > early->connection->connect;
+
+    return early->line < late->line && early->line->qos == late->line->qos &&
+           !may_be_late(m, early);
+}
+
+/* The first PUBLISH may have come before the subscription, or to a full queue. The client then gets only
+ * the duplicate. */
+static bool may_be_duplicate(const struct model *m, const struct delivery *d)
+{
+    const struct message *msg = d->message;
+    if (m->queue_limit != 0)
+        return msg->send_count > 1;
+
+    array_each (sub, d->connection->client->subscriptions)
+        if (span_covers(sub->certain, msg->effect) && filter_matches(sub->filter, d->line->topic))
+            return false;
+    return msg->send_count > 1;
+}
+
+static void report(struct model *m, const struct delivery *d, const struct delivery *before)
+{
+    const struct message *early = d->message, *late = before->message;
+    const char *kind = is_will(early)                          ? "order: will after birth"
+                       : early->connection != late->connection ? "order: next connection passes"
+                       : early->send_count > 1                 ? "order: repeated publish"
+                                                               : "order";
+    model_report(m, d->line->at, kind, "%s gets message %u on %s after %u", d->line->client,
+                 early->line->message, early->topic->name, late->line->message);
+}
+
+static void check_stream(struct model *m, const struct client *client, const struct topic *topic)
+{
+    ARRAY(const struct delivery) firsts = {0};
+    m->topic_in_check = topic->name;
+    array_each (msg, topic->messages) {
+        const struct delivery *d = first_delivery(msg, client);
+        if (d && !may_be_duplicate(m, d))
+            array_add(m, firsts, d);
+    }
+
+    array_each (d, firsts)
+        array_each (before, firsts)
+            if (before->line < d->line && before->line->qos == d->line->qos &&
+                before->message->connection->client == d->message->connection->client &&
+                before->connection->session == d->connection->session &&
+                must_precede(m, d->message, before->message))
+                report(m, d, before);
+}
+
+void check_order(struct model *m)
+{
+    array_each (client, m->clients)
+        if (client->subscriptions.count > 0)
+            array_each (topic, m->topics)
+                check_stream(m, client, topic);
+}

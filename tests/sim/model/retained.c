@@ -1,0 +1,279 @@
+/* Whenever the cluster is quiet, each topic has its last retained message, and the subscribers have the same.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "sim/model/model.h"
+
+/* LIMITS, "The last retained message". */
+#define COMPARED_BYTES_MAX 4000
+
+/* LIMITS, "Links that fail": of two connections, "the later one stays" unless they began within this time. */
+#define RIVAL_USEC (500 * USEC_MSEC)
+
+/* One topic at one quiet moment. */
+struct state {
+    const struct topic *topic;
+    usec_t at;
+    const struct message *stored; /* NULL: none */
+};
+
+static bool is_write(const struct message *msg, usec_t until)
+{
+    return msg->line->retain && !msg->is_impossible && msg->effect.from <= until;
+}
+
+static uint32_t number_of(const struct message *msg)
+{
+    return msg ? msg->line->message : 0;
+}
+
+/* ---- the store ---- */
+
+/* A repeated publish of QoS 2 has no second effect, so its first delivery shows when it had the one. */
+static usec_t written_until(const struct model *m, const struct message *msg)
+{
+    if (msg->line->qos == 2 && msg->send_count > 1 && msg->deliveries.count > 0 &&
+        msg->connection->session == msg->last_connection->session)
+        return usec_min(msg->effect.until, settled_at(m, msg->deliveries.at[0]->line->at));
+
+    /* LIMITS, "The last retained message": "The store can take a message after its publish has failed." */
+    return msg->send_count > 1 && may_be_late(m, msg) ? next_quiet(m, msg->effect.until)
+                                                      : msg->effect.until;
+}
+
+/* Both are of one client. */
+static bool precedes_in_client(const struct model *m, const struct message *a,
+                               const struct message *b)
+{
+    const struct connection *early = a->connection, *late = b->connection;
+    if (early == late)
+        return !is_will(a) && (is_will(b) ? a->answered_at != USEC_NEVER && a->send_count == 1
+                                          : a->line < b->line && !may_be_late(m, a));
+    if (early->connect > late->connect || !late->session)
+        return false;
+    if (!early->session)
+        return a->send_count == 1 && early->connect->at + RIVAL_USEC < late->connect->at;
+
+    /* GUARANTEES, "The picture of a connected application": "A will comes before the birth of the next connection." */
+    return is_will(a) ? a->line->delay == 0 && !is_will(b) : !may_be_late(m, a);
+}
+
+static bool precedes(const struct model *m, const struct message *a, const struct message *b)
+{
+    if (written_until(m, a) < b->effect.from)
+        return true;
+    return a->connection->client == b->connection->client && precedes_in_client(m, a, b);
+}
+
+/* Returns a message that has certainly replaced this one, or NULL. */
+static const struct message *replacement_of(const struct model *m, const struct state *s,
+                                            const struct message *msg)
+{
+    array_each (later, s->topic->messages) {
+        /* GUARANTEES, "The picture of a connected application": "A late will does not replace" others. */
+        bool may_yield = is_will(later) && !is_healthy(m, later->effect);
+        if (later != msg && is_write(later, s->at) && later->is_certain && !may_yield &&
+            later->effect.until <= s->at && (msg ? precedes(m, msg, later) : later->line->size > 0))
+            return later;
+    }
+    return NULL;
+}
+
+static bool may_be_empty(const struct model *m, const struct state *s)
+{
+    array_each (msg, s->topic->messages)
+        if (is_write(msg, s->at) && (msg->line->size == 0 || may_have_expired(msg, s->at)) &&
+            !replacement_of(m, s, msg))
+            return true;
+    return replacement_of(m, s, NULL) == NULL;
+}
+
+static bool has_other_writer(const struct state *s, const struct message *msg)
+{
+    array_each (other, s->topic->messages)
+        if (is_write(other, s->at) && other->connection->client != msg->connection->client)
+            return true;
+    return false;
+}
+
+/* The circumstances of a topic whose store has `stored`, while `newer` looks like the last message. */
+static void describe(const struct model *m, const struct state *s, const struct message *newer,
+                     const char *rule, char kind[CHECK_KIND_MAX])
+{
+    const struct message *old = s->stored;
+    const char *what = "";
+    if (newer && is_last_word(newer))
+        what = ": sent before DISCONNECT";
+    else if (old && old->line->qos == 2 && old->send_count > 1)
+        what = ": repeated QoS 2";
+    else if (old && !old->connection->session)
+        what = ": connection without CONNACK";
+    else if (old && is_will(old))
+        what = ": will";
+    else if (old && newer && old->connection == newer->connection && !is_will(newer) &&
+             (has_other_writer(s, old) || !is_healthy(m, newer->effect)))
+        what = ": two of one connection";
+    else if (old && newer && old->connection->client == newer->connection->client &&
+             old->connection != newer->connection)
+        what = ": next connection passes";
+    else if (old ? has_other_writer(s, old) : newer && has_other_writer(s, newer))
+        what =
+            is_healthy(m, (old ? old : newer)->effect) ? ": two writers" : ": two writers, failure";
+    snprintf(kind, CHECK_KIND_MAX, "%s%s", rule, what);
+}
+
+/* NULL: the topic was never cleared. */
+static const struct message *last_clear(const struct state *s)
+{
+    const struct message *last = NULL;
+    array_each (msg, s->topic->messages)
+        if (is_write(msg, s->at) && msg->line->size == 0)
+            last = msg;
+    return last;
+}
+
+static bool check_store(struct model *m, const struct state *s)
+{
+    const struct message *newer = replacement_of(m, s, s->stored ? s->stored : last_clear(s));
+    char kind[CHECK_KIND_MAX];
+    if (!newer || (!s->stored && may_be_empty(m, s)))
+        return true;
+
+    describe(m, s, newer, "old retained message", kind);
+    model_report(m, s->at, kind, "%s has message %u, although %u came later", s->topic->name,
+                 number_of(s->stored), newer->line->message);
+    return false;
+}
+
+/* ---- the subscribers ---- */
+
+static const struct delivery *last_delivery(const struct connection *c, const struct state *s)
+{
+    for (size_t i = c->deliveries.count; i-- > 0;)
+        if (c->deliveries.at[i]->line->topic == s->topic->name &&
+            c->deliveries.at[i]->line->at <= s->at)
+            return c->deliveries.at[i];
+    return NULL;
+}
+
+/* LIMITS, "The last retained message": "A node that ends between storing a message and sending it has not
+ * acknowledged it. Subscribers then miss it", and "Links that fail": a node that hung "drops the
+ * unacknowledged messages of clients that have moved". */
+static bool may_be_half_done(const struct model *m, const struct message *msg)
+{
+    return msg && !is_will(msg) && msg->answered_at == USEC_NEVER && may_be_late(m, msg);
+}
+
+/* Tells whether something that the client has asked for may hide a message of the topic from it. */
+static bool may_be_hidden(const struct model *m, const struct state *s, const struct connection *c,
+                          const struct subscription *sub)
+{
+    array_each (msg, s->topic->messages) {
+        if (!is_write(msg, s->at))
+            continue;
+        if (may_have_expired(msg, s->at) || may_be_too_large(msg, c->client) ||
+            (sub->line->no_local && msg->connection->client == c->client))
+            return true;
+
+        /* LIMITS, "The last retained message": "A persistent session got a payload of 4 KiB or more". */
+        if (is_persistent(c) && msg->line->size > COMPARED_BYTES_MAX)
+            return true;
+    }
+    return m->queue_limit != 0;
+}
+
+static bool may_be_half_cleared(const struct model *m, const struct state *s)
+{
+    array_each (msg, s->topic->messages)
+        if (!s->stored && is_write(msg, s->at) && msg->line->size == 0 && may_be_half_done(m, msg))
+            return true;
+    return false;
+}
+
+static bool is_in_a_group(const struct client *client)
+{
+    array_each (sub, client->subscriptions)
+        if (sub->group)
+            return true;
+    return false;
+}
+
+/* GUARANTEES, "The picture of a connected application": "The last retained message that a subscriber gets on
+ * a topic is the stored one". */
+static void check_picture(struct model *m, const struct state *s, const struct connection *c,
+                          const struct subscription *sub)
+{
+    const struct delivery *last = last_delivery(c, s);
+    char kind[CHECK_KIND_MAX];
+    if (last ? last->message == s->stored : !s->stored)
+        return;
+    if (may_be_hidden(m, s, c, sub) || may_be_half_done(m, s->stored) || may_be_half_cleared(m, s))
+        return;
+
+    /* GUARANTEES, "The rule": "A new subscription gets all matching retained messages." */
+    if (!last) {
+        if (sub->connection == c && sub->line->handling == 0)
+            model_report(m, s->at, "missing: retained",
+                         "%s never gets the retained message %u on %s", c->client->name,
+                         number_of(s->stored), s->topic->name);
+        return;
+    }
+
+    /* LIMITS, "The last retained message": "The subscriber has got a newer message without RETAIN". */
+    bool is_plain = last->message && !last->message->line->retain;
+    if (is_plain || last->line->at < sub->certain.from || may_be_half_done(m, last->message))
+        return;
+
+    describe(m, s, last->message, "wrong picture", kind);
+    if (!s->stored)
+        str_copy(kind, sizeof kind, STR("wrong picture: cleared topic"));
+    else if (last->line->dup && last->line->qos == 1)
+        str_copy(kind, sizeof kind, STR("wrong picture: duplicate of QoS 1"));
+    else if (is_persistent(c) && (s->stored->line->qos == 0 || sub->line->qos == 0) &&
+             !is_healthy(m, s->stored->effect))
+        str_copy(kind, sizeof kind, STR("wrong picture: QoS 0, persistent session, failure"));
+    else if (is_in_a_group(c->client))
+        str_copy(kind, sizeof kind, STR("wrong picture: member of a group"));
+    model_report(m, s->at, kind, "%s ends with message %u on %s, and the store with %u",
+                 c->client->name, number_of(last->message), s->topic->name, number_of(s->stored));
+}
+
+static void check_pictures(struct model *m, const struct state *s, const struct connection *auditor)
+{
+    array_each (client, m->clients) {
+        const struct connection *c = connection_at(client, s->at);
+        if (!c || c == auditor || c->accepted_at + MODEL_PROMPT_USEC > s->at)
+            continue;
+        array_each (sub, client->subscriptions)
+            if (!sub->group && span_has(sub->certain, s->at) &&
+                filter_matches(sub->filter, s->topic->name))
+                check_picture(m, s, c, sub);
+    }
+}
+
+/* A will with a delay, or of a client that has vanished, may come at any moment. */
+static bool is_at_rest(const struct topic *topic, struct span when)
+{
+    array_each (msg, topic->messages)
+        if (is_write(msg, when.until) && is_will(msg) && msg->effect.until > when.until)
+            return false;
+    return true;
+}
+
+void check_retained(struct model *m)
+{
+    array_each (quiet, m->quiets) {
+        const struct connection *auditor = model_connection(m, quiet->connection);
+        if (!auditor || auditor->requests.count == 0 || auditor->ended_at < quiet->at ||
+            auditor->requests.at[0]->answered_at == USEC_NEVER)
+            continue;
+
+        array_each (topic, m->topics) {
+            struct state s = {.topic = topic, .at = quiet->at};
+            const struct delivery *d = last_delivery(auditor, &s);
+            s.stored = d ? d->message : NULL;
+            m->topic_in_check = topic->name;
+            if (is_at_rest(topic, (struct span){auditor->connect->at, quiet->at}) &&
+                check_store(m, &s))
+                check_pictures(m, &s, auditor);
+        }
+    }
+}

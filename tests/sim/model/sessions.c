@@ -1,0 +1,203 @@
+/* Derives when sessions and subscriptions exist, and checks Session Present.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "sim/model/model.h"
+
+/* The nodes count a session's time in whole seconds, and each has its own idea of when it began. */
+#define EXPIRY_SLACK_USEC (2 * USEC_SEC)
+
+/* The first moment at which a fault or its own silence may have cost the client its connection.
+ * LIMITS, "Links that fail": the sessions of a dead node count as disconnected, even if it is only cut off. */
+static usec_t first_doubt(const struct model *m, const struct connection *c)
+{
+    if (c->has_stalled || has_rival_before(c))
+        return c->connect->at;
+
+    array_each (f, m->faults) {
+        usec_t at = usec_max(f->line->at, c->connect->at);
+        if (at <= c->ended_at && is_concerned(m, c->connect->node, (struct span){at, at}))
+            return at;
+    }
+    return USEC_NEVER;
+}
+
+struct span end_at_broker(const struct model *m, const struct connection *c)
+{
+    /* The news of an end that the node has chosen takes a moment. */
+    usec_t from = c->disconnect ? c->disconnect->at : c->ended_at;
+    if (c->ending == ENDING_BROKEN || c->ending == ENDING_UNANSWERED)
+        from = usec_max(c->connect->at, usec_until(MODEL_PROMPT_USEC, from));
+    from = usec_min(from, first_doubt(m, c));
+    if (c->next)
+        from = usec_min(from, c->next->connect->at);
+
+    usec_t soon = usec_add(c->ended_at, MODEL_PROMPT_USEC);
+    if (c->ending != ENDING_VANISHED && is_healthy(m, (struct span){c->ended_at, soon}))
+        return (struct span){from, soon};
+
+    /* MQTT-3.1.2-22 */
+    usec_t keep_alive = c->connect->keep_alive * USEC_SEC;
+    usec_t until = keep_alive > 0 ? usec_add(soon, keep_alive * 3 / 2) : USEC_NEVER;
+    for (const struct connection *later = c->next; later; later = later->next)
+        until = usec_min(until, later->accepted_at);
+    bool is_prompt = is_healthy(m, (struct span){c->ended_at, until});
+    return (struct span){from, is_prompt ? until : next_quiet(m, until)};
+}
+
+struct connection *connection_at(const struct client *client, usec_t at)
+{
+    for (struct connection *c = client->last; c; c = c->previous)
+        if (c->accepted_at <= at)
+            return at < c->ended_at ? c : NULL;
+    return NULL;
+}
+
+/* ---- sessions ---- */
+
+/* When the session ends if no connection follows this one. */
+static struct span expiry_after(const struct model *m, const struct connection *c)
+{
+    struct span end = end_at_broker(m, c);
+    usec_t expiry = c->connect->expiry * USEC_SEC;
+    if (expiry == 0)
+        return end;
+
+    /* LIMITS, "Clocks": expiry can be 11 seconds early after a leap of the time. */
+    usec_t from = usec_add(end.from, expiry), until = usec_add(end.until, expiry);
+    usec_t slack = is_healthy(m, (struct span){end.from, from}) ? EXPIRY_SLACK_USEC : 11 * USEC_SEC;
+    until = usec_add(until, EXPIRY_SLACK_USEC);
+    if (!is_healthy(m, (struct span){end.from, until}))
+        until = next_quiet(m, until);
+    return (struct span){usec_max(end.from, usec_until(slack, from)), until};
+}
+
+/* When the session of `last` ends at the earliest and the latest, with the connections that follow it
+ * without a CONNACK. Each of them may have taken effect. */
+static struct span end_of_session(const struct model *m, const struct connection *last)
+{
+    struct span end = expiry_after(m, last);
+    for (const struct connection *c = last->next; c && !c->session && c->accepted_at == USEC_NEVER;
+         c = c->next) {
+        struct span own = expiry_after(m, c);
+        end.from = usec_min(end.from, c->connect->clean ? c->connect->at : own.from);
+        end.until = usec_max(end.until, own.until);
+    }
+    return end;
+}
+
+static struct session *session_new(struct model *m, struct connection *c)
+{
+    struct session *s = model_new(m, sizeof *s);
+    *s = (struct session){.client = c->client,
+                          .certain = {c->accepted_at, USEC_NEVER},
+                          .possible = {c->connect->at, USEC_NEVER},
+                          .first = c};
+    array_add(m, c->client->sessions, s);
+    return s;
+}
+
+/* Tells whether a connection without a CONNACK lies between c and the last accepted one. */
+static bool follows_unanswered(const struct connection *c)
+{
+    return c->previous && c->previous->accepted_at == USEC_NEVER;
+}
+
+static void check_present(struct model *m, const struct connection *c, struct span old_end)
+{
+    bool may_exist =
+        !c->connect->clean && (old_end.until >= c->connect->at || follows_unanswered(c));
+    bool must_exist = !c->connect->clean && old_end.from > c->accepted_at;
+    if (c->is_present && !may_exist)
+        model_report(m, c->accepted_at, "session returns",
+                     "%s finds a session at connection %u that must have ended", c->client->name,
+                     c->connect->connection);
+    if (!c->is_present && must_exist)
+        model_report(m, c->accepted_at, "session lost", "%s finds no session at connection %u",
+                     c->client->name, c->connect->connection);
+}
+
+static void sessions_of_client(struct model *m, struct client *client)
+{
+    struct session *s = NULL;
+    for (struct connection *c = client->first; c; c = c->next) {
+        if (c->accepted_at == USEC_NEVER)
+            continue;
+
+        struct span end = s ? end_of_session(m, s->last) : (struct span){0, 0};
+        check_present(m, c, end);
+
+        /* The old session may have ended, and the connection without an answer may have begun this one. */
+        bool is_doubtful = c->is_present && follows_unanswered(c) && end.from <= c->accepted_at;
+        if (s && (!c->is_present || is_doubtful)) {
+            s->certain.until = usec_min(end.from, c->connect->at);
+            s->possible.until = c->is_present ? USEC_NEVER : usec_min(end.until, c->accepted_at);
+        }
+        if (!s || !c->is_present || is_doubtful)
+            s = session_new(m, c);
+        s->last = c;
+        c->session = s;
+    }
+
+    if (s) {
+        struct span end = end_of_session(m, s->last);
+        s->certain.until = end.from;
+        s->possible.until = end.until;
+    }
+}
+
+/* ---- subscriptions ---- */
+
+static bool has_same_terms(const struct history_line *a, const struct history_line *b)
+{
+    return a->kind == b->kind && a->qos == b->qos && a->no_local == b->no_local &&
+           a->as_published == b->as_published && a->identifier == b->identifier;
+}
+
+static bool is_granted(const struct request *r)
+{
+    return r->answered_at != USEC_NEVER && r->code < 0x80;
+}
+
+/* MQTT-3.8.4-3: a SUBSCRIBE replaces the subscription with its filter. */
+static void apply_requests(struct subscription *sub, const struct connection *c)
+{
+    array_each (r, c->requests) {
+        if (r->line <= sub->line || r->line->kind == HISTORY_PUBLISH ||
+            r->line->topic != sub->line->topic || has_same_terms(r->line, sub->line))
+            continue;
+        sub->certain.until = usec_min(sub->certain.until, r->line->at);
+        if (is_granted(r) && r->line->kind == HISTORY_UNSUBSCRIBE)
+            sub->unsubscribed_at = usec_min(sub->unsubscribed_at, r->answered_at);
+        if (is_granted(r))
+            sub->possible.until = usec_min(sub->possible.until, r->answered_at);
+    }
+}
+
+static void subscription_derive(struct subscription *sub)
+{
+    const struct session *s = sub->connection->session;
+    bool is_refused = sub->request->answered_at != USEC_NEVER && !is_granted(sub->request);
+    sub->certain = (struct span){USEC_NEVER, s ? s->certain.until : 0};
+    sub->possible = (struct span){sub->line->at, s ? s->possible.until : USEC_NEVER};
+    sub->unsubscribed_at = sub->possible.until;
+    if (is_granted(sub->request))
+        sub->certain.from = sub->request->answered_at;
+    if (is_refused)
+        sub->possible = (struct span){USEC_NEVER, 0};
+
+    for (const struct connection *c = sub->connection; c; c = c->next) {
+        if (c != sub->connection && c->session && !c->is_present)
+            sub->possible.until = usec_min(sub->possible.until, c->accepted_at);
+        if (c->connect->at > sub->unsubscribed_at)
+            break;
+        apply_requests(sub, c);
+    }
+}
+
+void sessions_derive(struct model *m)
+{
+    array_each (client, m->clients) {
+        sessions_of_client(m, client);
+        array_each (sub, client->subscriptions)
+            subscription_derive(sub);
+    }
+}

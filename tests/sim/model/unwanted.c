@@ -1,0 +1,224 @@
+/* Nothing arrives that is not due: not twice, expired, after an UNSUBSCRIBE or against the options of a
+ * subscription.  SPDX-License-Identifier: Apache-2.0 */
+#include "sim/model/model.h"
+
+/* A message that waited in the node when the UNSUBACK left follows it at once, if nothing is before it. */
+#define BUFFERED_USEC (500 * USEC_MSEC)
+#define EXPIRY_SLACK_USEC (2 * USEC_SEC)
+
+#define REPORT(m, d, kind, what)                                                                   \
+    model_report((m), (d)->line->at, (kind), "%s gets message %u on %s, %s", (d)->line->client,    \
+                 (d)->line->message, (d)->line->topic, (what))
+
+static uint32_t min_qos(uint32_t a, uint32_t b)
+{
+    return a < b ? a : b;
+}
+
+/* The last moment at which a node may still route the message. */
+static usec_t routed_until(const struct model *m, const struct message *msg)
+{
+    bool is_prompt = msg->send_count == 1 && is_healthy(m, msg->effect);
+    return is_prompt ? usec_add(msg->effect.until, MODEL_PROMPT_USEC)
+                     : next_quiet(m, msg->effect.until);
+}
+
+/* Tells whether the subscription may have existed when the message came, or may have asked for it. */
+static bool may_explain(const struct model *m, const struct subscription *sub,
+                        const struct delivery *d)
+{
+    const struct message *msg = d->message;
+    if (sub->group != d->group || sub->possible.from > d->line->at ||
+        !filter_matches(sub->filter, d->line->topic))
+        return false;
+
+    /* The retained messages for a SUBSCRIBE go on when another one replaces it. */
+    if (d->may_be_copy && d->line->retain && d->line->qos > 0)
+        return msg->effect.from <= sub->unsubscribed_at;
+
+    /* GUARANTEES, "Shared subscriptions": the backlog is "for all members, also for new ones". */
+    if (d->group || d->may_be_copy)
+        return msg->effect.from <= sub->possible.until;
+    return spans_meet(sub->possible, (struct span){msg->effect.from, routed_until(m, msg)});
+}
+
+static bool has_qos_of(const struct subscription *sub, const struct delivery *d)
+{
+    /* QUEUES, "Reading": a queue delivers "with the reader's QoS, at most 1". */
+    if (d->group && d->group->declared_at != USEC_NEVER)
+        return d->line->qos == min_qos(sub->line->qos, 1);
+    return d->line->qos == min_qos(sub->line->qos, d->message->line->qos) ||
+           (d->may_be_copy && d->line->qos == 0);
+}
+
+/* Tells whether a matching subscription of the client has ended before the delivery. */
+static bool is_behind_change(const struct delivery *d)
+{
+    array_each (sub, d->connection->client->subscriptions)
+        if (sub->connection->session == d->connection->session &&
+            sub->possible.until <= d->line->at && filter_matches(sub->filter, d->line->topic))
+            return true;
+    return false;
+}
+
+/* With overlapping subscriptions, each option may come from another one. */
+static void check_subscription(struct model *m, const struct delivery *d)
+{
+    const struct history_line *sent = d->message->line;
+    bool is_own = d->message->connection->client == d->connection->client && !is_will(d->message);
+    bool has_sub = false, is_wanted = false, has_qos = false;
+    bool has_flag = false, has_identifier = d->line->identifier == 0;
+
+    array_each (sub, d->connection->client->subscriptions) {
+        if (!may_explain(m, sub, d))
+            continue;
+        has_sub = true;
+        is_wanted |= !is_own || !sub->line->no_local;
+        has_qos |= has_qos_of(sub, d);
+        has_identifier |= sub->line->identifier == d->line->identifier;
+        has_flag |= d->line->retain == (sent->retain && sub->line->as_published) ||
+                    (d->may_be_copy && d->line->retain && sub->line->handling != 2);
+    }
+
+    /* MQTT-3.10.4-2 and MQTT-3.8.4-3 also hold for the copy that corrects a picture. */
+    bool is_right = has_sub && is_wanted && has_qos && has_flag && has_identifier;
+    bool is_correction = d->may_be_copy && d->line->qos == 0 &&
+                         d->line->at > d->message->effect.from + BUFFERED_USEC;
+    if (!is_right && d->may_be_copy && d->line->qos == 0 && is_behind_change(d))
+        REPORT(m, d, "after UNSUBSCRIBE: retained copy",
+               "for a subscription that it has ended or changed");
+    else if (!has_sub)
+        REPORT(m, d,
+               d->group && d->line->qos == 0 ? "not subscribed: group, QoS 0" : "not subscribed",
+               "to which it has no subscription");
+    else if (!is_wanted)
+        REPORT(m, d,
+               is_correction ? "wrong options: No Local, retained copy" : "wrong options: No Local",
+               "which it has sent itself (MQTT-3.8.3-3)");
+    else if (!has_qos)
+        REPORT(m, d, "wrong options: QoS", "with another QoS (MQTT-3.8.4-8)");
+    else if (!has_flag)
+        REPORT(m, d, "wrong options: RETAIN", "with the wrong RETAIN (MQTT 5, 3.3.1.3)");
+    else if (!has_identifier)
+        REPORT(m, d, "wrong options: identifier", "with a wrong Subscription Identifier");
+}
+
+/* MQTT-3.10.4-2: the server adds no new message after an UNSUBSCRIBE. */
+static void check_unsubscribed(struct model *m, const struct delivery *d)
+{
+    const struct connection *c = d->connection;
+    usec_t until = 0;
+    array_each (sub, c->client->subscriptions)
+        if (sub->possible.from <= d->line->at && filter_matches(sub->filter, d->line->topic))
+            until = usec_max(until, sub->possible.until);
+
+    bool is_late = until > c->accepted_at && usec_until(until, d->line->at) > BUFFERED_USEC;
+    if (is_late && d->may_be_copy && d->line->qos == 0 && d->idle_usec > BUFFERED_USEC &&
+        !c->has_stalled && is_healthy(m, (struct span){until, d->line->at}))
+        REPORT(m, d, "after UNSUBSCRIBE: retained copy", "long after its UNSUBACK");
+}
+
+/* MQTT-3.3.2-5. A message whose delivery has begun must still be completed. */
+static void check_expiry(struct model *m, const struct delivery *d)
+{
+    const struct message *msg = d->message;
+    usec_t expired_at = usec_add(routed_until(m, msg), msg->line->expiry * USEC_SEC);
+    if (msg->line->expiry > 0 && !d->line->dup &&
+        d->connection->connect->at > usec_add(expired_at, EXPIRY_SLACK_USEC))
+        REPORT(m, d, "expired", "which has expired");
+}
+
+static void check_effect(struct model *m, const struct delivery *d)
+{
+    const struct message *msg = d->message;
+    const struct connection *c = msg->connection;
+    if (!is_will(msg)) {
+        if (msg->is_impossible)
+            REPORT(m, d, "refused but delivered", "which was refused");
+    } else if (msg->is_impossible && c->disconnect) {
+        REPORT(m, d, "false will: after DISCONNECT", "the will of a client that said DISCONNECT");
+    } else if (msg->is_impossible || d->line->at < msg->effect.from) {
+        REPORT(m, d, "false will", "the will of a client that is connected, or was back in time");
+    }
+}
+
+/* ---- repetitions ---- */
+
+static bool is_exactly_once(const struct delivery *d, const struct delivery *first)
+{
+    /* GUARANTEES, "The rule": "QoS 2 arrives exactly once if publisher and subscriber have persistent
+     * sessions. For a clean subscriber, a repeated publish is recognised among the last 65,536." */
+    const struct message *msg = d->message;
+    return d->line->qos == 2 && first->line->qos == 2 &&
+           msg->connection->session == msg->last_connection->session &&
+           d->connection->session == first->connection->session;
+}
+
+/* Tells whether the queues of persistent sessions are known to have had the message before this delivery. */
+static bool is_queued_before(const struct delivery *copy)
+{
+    array_each (d, copy->message->deliveries)
+        if (d->line < copy->line && d->line->qos > 0 && !d->line->retain &&
+            is_persistent(d->connection))
+            return true;
+    return copy->message->answered_at < copy->line->at;
+}
+
+static void check_repetition(struct model *m, const struct delivery *d,
+                             const struct delivery *first)
+{
+    const struct message *msg = d->message;
+    struct span between = {msg->effect.from, d->line->at};
+    bool is_same_connection = d->connection == first->connection;
+
+    /* DIFFERENCES, "Subscriptions and sessions": "When a leader with slow links changes, a clean session can
+     * get a will twice". */
+    if (is_will(msg) && !is_persistent(d->connection) && !is_healthy(m, between))
+        return;
+
+    if (first->may_be_copy) {
+        /* LIMITS, "The last retained message": the node repeats the stored message when "the backlog is
+         * read", and not if "a persistent session will repeat it". */
+        if (is_same_connection && !first->line->retain && msg->send_count == 1 &&
+            d->line->qos > 0 && is_persistent(d->connection) && first->line->qos == 0)
+            REPORT(m, d,
+                   is_queued_before(first) ? "twice: copy before the original"
+                                           : "twice: copy of a message on its way",
+                   "after a copy of it with QoS 0");
+    } else if (is_exactly_once(d, first)) {
+        REPORT(m, d, msg->send_count > 1 ? "twice: QoS 2, repeated publish" : "twice: QoS 2",
+               "a second time");
+    } else if (is_will(msg) && is_same_connection) {
+        REPORT(m, d, "twice: will", "a second time");
+    } else if (msg->send_count == 1 && is_healthy(m, between) &&
+               (is_same_connection || first->line->qos == 0)) {
+        /* GUARANTEES, "The rule": "The broker duplicates no published message while no node or connection fails". */
+        REPORT(m, d, is_will(msg) ? "twice: will, at the next connection" : "twice",
+               "a second time, although nothing has failed");
+    }
+}
+
+static void check_repetitions(struct model *m, const struct delivery *d)
+{
+    if (d->group || d->may_be_copy)
+        return;
+    array_each (first, d->message->deliveries) {
+        if (first == d)
+            break;
+        if (first->connection->client == d->connection->client)
+            check_repetition(m, d, first);
+    }
+}
+
+void check_unwanted(struct model *m)
+{
+    array_each (msg, m->messages)
+        array_each (d, msg->deliveries) {
+            m->topic_in_check = msg->topic->name;
+            check_effect(m, d);
+            check_subscription(m, d);
+            check_unsubscribed(m, d);
+            check_expiry(m, d);
+            check_repetitions(m, d);
+        }
+}
