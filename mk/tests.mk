@@ -36,6 +36,13 @@ $(B)/golden/%.test: $(B)/t/golden/%.o $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard
 $(B)/golden/gossip.test: $(B)/t/sim/lib/gossip_net.o $(B)/t/sim/lib/world.o
 $(B)/sim/%: $(B)/t/sim/%.o $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard tests/sim/lib/*.c)) $(SUPPORT) $(LIBS)
 	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
+# The simulator of whole nodes brings its own operating system. tests/sim/mqtt/seams.c and system/disk.c replace these calls.
+SIM_SEAMS := engine_fs_posix access unlink statvfs flock stat fopen setmntent \
+  engine_dir_open kv_new stores_new net_loop_post dist_index_match kv_safe_time_get
+sim_objects = $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard $(1:%=tests/sim/%/*.c)))
+$(B)/t/sim/system/%.o: TCFLAGS += -U_FORTIFY_SOURCE
+$(B)/sim/mqtt: $(B)/t/sim/mqtt.o $(call sim_objects,mqtt model system) $(SUPPORT) $(LIBS)
+	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) $(SIM_SEAMS:%=-Wl,--wrap=%) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
 $(B)/fuzz/%.replay: $(B)/t/fuzz/fuzz_%.o $(B)/t/fuzz/replay.o $(SUPPORT) $(LIBS)
 	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS)
 build/libfuzzer/%: tests/fuzz/fuzz_%.c FORCE

@@ -1,0 +1,171 @@
+/* Applies the faults of a scenario to the simulated system. They may overlap, so each change derives the
+ * whole state from those that last.  SPDX-License-Identifier: Apache-2.0 */
+#include "base/mem.h"
+#include "sim/mqtt/play.h"
+
+enum scope { SCOPE_NODE, SCOPE_LINK, SCOPE_ALL };
+
+struct active {
+    struct list link;
+    struct sys_event end;
+    const struct action *action;
+    uint32_t number;
+};
+
+static struct list actives = {&actives, &actives};
+
+/* A bit for each node that the fault concerns. */
+static uint32_t nodes_of(const struct action *a)
+{
+    static const enum scope scopes[ACTION_KIND_COUNT] = {
+#define CLIENT(id, name)
+#define OPERATOR(id, name)
+#define FAULT(id, name, scope) [ACTION_##id] = SCOPE_##scope,
+#include "sim/mqtt/actions.def"
+    };
+    if (scopes[a->kind] == SCOPE_ALL)
+        return (1u << play.settings->node_count) - 1;
+    return 1u << a->node | (scopes[a->kind] == SCOPE_LINK ? 1u << a->peer : 0);
+}
+
+/* ---- the network ---- */
+
+static bool is_on_path(const struct action *a, uint32_t from, uint32_t to)
+{
+    if (a->kind == ACTION_CUT_ALL || a->kind == ACTION_LOSS_ALL)
+        return true;
+    if (a->kind == ACTION_ISOLATE || a->kind == ACTION_DEAF || a->kind == ACTION_LOSSY)
+        return to == a->node || (from == a->node && a->kind != ACTION_DEAF);
+
+    bool has_both_ways = a->pick % 2 == 0;
+    return (from == a->node && to == a->peer) ||
+           (has_both_ways && from == a->peer && to == a->node);
+}
+
+static void path_impair(struct sys_path *path, const struct action *a)
+{
+    uint32_t level = 1 + a->pick / 2 % 8;
+    if (a->kind == ACTION_CUT || a->kind == ACTION_CUT_ALL || a->kind == ACTION_ISOLATE ||
+        a->kind == ACTION_DEAF)
+        path->drops_tcp = path->drops_udp = true;
+    else if (a->kind == ACTION_LOSS || a->kind == ACTION_LOSSY || a->kind == ACTION_LOSS_ALL)
+        path->loss_ppm = level * level * 7000;
+    else if (a->kind == ACTION_DELAY)
+        path->delay += (4 * USEC_MSEC) << level;
+    else if (a->kind == ACTION_NARROW)
+        path->bytes_per_sec = UINT64_C(8192) << level;
+    else if (a->kind == ACTION_SMALL_PACKETS)
+        path->packet_max = 400 + level * 100;
+    else if (a->kind == ACTION_NO_GOSSIP)
+        path->drops_udp = true;
+    else if (a->kind == ACTION_NO_NEW_CONNECTIONS)
+        path->drops_new_connections = true;
+}
+
+static void path_derive(uint32_t from, uint32_t to)
+{
+    struct sys_path *path = sys_path(from, to);
+    bool is_for_clients = from == CLIENT_HOST || to == CLIENT_HOST;
+    *path = (struct sys_path){.delay = is_for_clients ? play.settings->client_delay
+                                                      : play.settings->node_delay};
+    if (is_for_clients || from == to)
+        return;
+
+    list_each_item (f, &actives, struct active, link)
+        if (is_on_path(f->action, from, to))
+            path_impair(path, f->action);
+}
+
+static void paths_derive(void)
+{
+    for (uint32_t from = 0; from < SYS_HOST_MAX; from++)
+        for (uint32_t to = 0; to < SYS_HOST_MAX; to++)
+            path_derive(from, to);
+}
+
+void faults_init(void)
+{
+    paths_derive();
+}
+
+/* ---- the hosts ---- */
+
+static bool ends_process(const struct action *a)
+{
+    return a->kind == ACTION_KILL || a->kind == ACTION_POWER || a->kind == ACTION_STOP ||
+           a->kind == ACTION_BLACKOUT;
+}
+
+static void host_derive(struct sys_host *host)
+{
+    bool must_rest = false;
+    host->disk_extra_usec = 0;
+    list_each_item (f, &actives, struct active, link) {
+        if (!(nodes_of(f->action) >> host->index & 1))
+            continue;
+        must_rest |= ends_process(f->action);
+        if (f->action->kind == ACTION_SLOW_DISK)
+            host->disk_extra_usec = (20 * USEC_MSEC) << f->action->pick % 6;
+    }
+    if (!must_rest && !host->process)
+        node_start(host->index);
+}
+
+static void host_strike(struct sys_host *host, const struct action *a)
+{
+    usec_t until = sys_now() + a->duration;
+    if (a->kind == ACTION_KILL)
+        sys_process_kill(host);
+    else if (a->kind == ACTION_POWER || a->kind == ACTION_BLACKOUT)
+        sys_host_power_off(host, a->pick % 3 * 500000);
+    else if (a->kind == ACTION_STOP)
+        sys_process_signal(host);
+    else if (a->kind == ACTION_PAUSE || a->kind == ACTION_LEAP)
+        host->paused_until = usec_max(host->paused_until, until);
+    else if (a->kind == ACTION_DISK_HANGS)
+        host->disk_hangs_until = usec_max(host->disk_hangs_until, until);
+}
+
+static void all_derive(void)
+{
+    paths_derive();
+    for (uint32_t node = 0; node < play.settings->node_count; node++)
+        host_derive(sys_host(node));
+}
+
+static void on_end(struct sys_event *event)
+{
+    struct active *f = container_of(event, struct active, end);
+    struct sys_host *host = sys_host(f->action->node);
+
+    /* An impatient operator ends a stop that takes too long. */
+    if (f->action->kind == ACTION_STOP)
+        sys_process_kill(host);
+
+    play_record((struct history_line){.kind = HISTORY_RECOVERY, .number = f->number});
+    list_del(&f->link);
+    mem_free(f);
+    all_derive();
+}
+
+void fault_begin(const struct action *a)
+{
+    static uint32_t count;
+    struct active *f = mem_new(sizeof *f);
+    *f = (struct active){.end.fn = on_end, .action = a, .number = ++count};
+    list_push_back(&actives, &f->link);
+    sys_event_set(&f->end, sys_now() + a->duration);
+    play_record((struct history_line){.kind = HISTORY_FAULT,
+                                      .name = action_name(a->kind),
+                                      .number = f->number,
+                                      .nodes = nodes_of(a)});
+
+    if (a->kind >= ACTION_STALL_ONE && a->kind <= ACTION_RESET_ALL)
+        sys_connection_stall(a->node, a->peer,
+                             a->kind == ACTION_RESET_ALL ? SYS_ALL_CONNECTIONS : a->pick,
+                             sys_now() + a->duration, /*resets=*/a->kind != ACTION_STALL_ONE);
+    for (uint32_t node = 0; node < play.settings->node_count; node++)
+        if (nodes_of(a) >> node & 1)
+            host_strike(sys_host(node), a);
+    all_derive();
+}

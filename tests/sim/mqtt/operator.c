@@ -1,0 +1,163 @@
+/* The operator, who uses the admin API.  SPDX-License-Identifier: Apache-2.0 */
+#include <errno.h>
+#include <jansson.h>
+
+#include "base/mem.h"
+#include "sim/mqtt/play.h"
+
+#define TARGET_MAX 256
+
+struct call {
+    struct sys_event changed;
+    struct sys_socket *socket;
+    struct buf request, response;
+    const struct action *action;
+    void (*done)(const struct call *call, struct str body); /* after status 200; may be NULL */
+};
+
+static unsigned open_call_count;
+static bool has_replicas, has_queue;
+
+static void call_finish(struct call *call)
+{
+    const struct buf *r = &call->response;
+    const uint8_t *gap = r->n > 0 ? memmem(r->p, r->n, "\r\n\r\n", 4) : NULL;
+    if (gap && call->done && str_has_prefix(buf_str(r), STR("HTTP/1.1 200")))
+        call->done(call, str_view(gap, (size_t)(r->p + r->n - gap)));
+
+    sys_socket_close(call->socket, SYS_CLOSE_ORDERLY);
+    buf_deinit(&call->request);
+    buf_deinit(&call->response);
+    mem_free(call);
+    open_call_count--;
+}
+
+static void on_changed(struct sys_event *event)
+{
+    struct call *call = container_of(event, struct call, changed);
+    const size_t step = 4096;
+    if (sys_socket_is_open(call->socket)) {
+        sys_socket_write(call->socket, buf_str(&call->request));
+        call->request.n = 0;
+    }
+
+    ssize_t n;
+    while ((n = sys_socket_read(call->socket, buf_reserve(&call->response, step), step)) > 0)
+        call->response.n += (size_t)n;
+    if (n != -EAGAIN)
+        call_finish(call);
+}
+
+static struct call *call_start(uint32_t node, const char *request, const char *body)
+{
+    struct call *call = mem_new(sizeof *call);
+    call->changed.fn = on_changed;
+    call->socket = sys_socket_connect(CLIENT_HOST, node, API_PORT, &call->changed);
+    buf_printf(&call->request,
+               "%s HTTP/1.1\r\nHost: 10.0.0.%u\r\nAuthorization: Bearer " API_TOKEN "\r\n"
+               "Connection: close\r\nContent-Length: %zu\r\n\r\n%s",
+               request, node + 1, strlen(body), body);
+    open_call_count++;
+    return call;
+}
+
+/* ---- the start ---- */
+
+static json_t *voters_of(const json_t *range)
+{
+    return json_object_get(json_object_get(range, "clusterConfig"), "voters");
+}
+
+static void on_replicas(const struct call *call, struct str body)
+{
+    json_t *ranges = json_loadb(body.p, body.n, 0, NULL);
+    size_t wanted = usec_min(play.settings->node_count, 3);
+    (void)call;
+    has_replicas = json_array_size(ranges) > 0;
+    for (size_t i = 0; i < json_array_size(ranges); i++)
+        has_replicas &= json_array_size(voters_of(json_array_get(ranges, i))) >= wanted;
+    json_decref(ranges);
+}
+
+bool operator_sees_replicas(void)
+{
+    if (!has_replicas && open_call_count == 0)
+        call_start(0, "GET /store/ranges", "")->done = on_replicas;
+    return has_replicas;
+}
+
+static void on_queue(const struct call *call, struct str body)
+{
+    (void)call, (void)body;
+    has_queue = true;
+    play_record((struct history_line){
+        .kind = HISTORY_QUEUE, .name = "$queue/" QUEUE_NAME, .topic = JOB_FILTER});
+}
+
+bool operator_has_queue(void)
+{
+    const char *request = "PUT /queue/named?tenant_id=default&create=if-missing&name=" QUEUE_NAME;
+    if (!has_queue && open_call_count == 0)
+        call_start(0, request, "{\"filter\":[\"" JOB_FILTER "\"]}")->done = on_queue;
+    return has_queue;
+}
+
+/* ---- ranges ---- */
+
+static const char *store_of(const struct action *a)
+{
+    static const char *const names[] = {"inbox.store", "inbox.store", "retain.store",
+                                        "dist.worker"};
+    return names[a->pick % countof(names)];
+}
+
+static const json_t *pick_from(const json_t *array, uint32_t pick)
+{
+    size_t count = json_array_size(array);
+    return count > 0 ? json_array_get(array, pick % count) : NULL;
+}
+
+static void on_range_changed(const struct call *call, struct str body)
+{
+    (void)body;
+    play_record((struct history_line){.kind = HISTORY_NOTE,
+                                      .name = action_name(call->action->kind),
+                                      .topic = store_of(call->action)});
+}
+
+static void on_ranges(const struct call *call, struct str body)
+{
+    const struct action *a = call->action;
+    json_t *ranges = json_loadb(body.p, body.n, 0, NULL);
+    const json_t *range = pick_from(ranges, a->pick >> 8);
+    const char *id = json_string_value(json_object_get(range, "id"));
+    const char *voter = json_string_value(pick_from(voters_of(range), a->pick >> 16));
+
+    if (id && voter) {
+        char request[TARGET_MAX];
+        bool is_transfer = a->kind == ACTION_TRANSFER;
+        snprintf(request, sizeof request, "PUT /store/range/%s?store_name=%s&range_id=%s%s%s",
+                 action_name(a->kind), store_of(a), id, is_transfer ? "&node_id=" : "",
+                 is_transfer ? voter : "");
+        struct call *next = call_start(a->node, request, "");
+        next->action = a;
+        next->done = on_range_changed;
+    }
+    json_decref(ranges);
+}
+
+void operator_act(const struct action *a)
+{
+    if (a->kind == ACTION_SET_CLOCK) {
+        sys_host(a->node)->wall_error += a->pick % 2 ? (int64_t)a->duration : -(int64_t)a->duration;
+        play_record((struct history_line){
+            .kind = HISTORY_NOTE, .name = action_name(a->kind), .node = a->node + 1});
+        return;
+    }
+
+    char request[TARGET_MAX];
+    snprintf(request, sizeof request, "GET /store/ranges?store_name=%s", store_of(a));
+    struct call *call = call_start(a->node, request, "");
+    call->action = a;
+    call->done = on_ranges;
+}

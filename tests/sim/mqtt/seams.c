@@ -1,0 +1,85 @@
+/* The few places where the simulator reaches into the product. The linker redirects these calls, by the
+ * list SIM_SEAMS in mk/tests.mk.  SPDX-License-Identifier: Apache-2.0 */
+#include "base/capacity.h"
+#include "base/hash.h"
+#include "dist/index.h"
+#include "engine/dir.h"
+#include "kv/kv.h"
+#include "net/clock.h"
+#include "net/loop.h"
+#include "sim/mqtt/play.h"
+#include "stores/stores.h"
+
+#define TINY_FACTOR_MAX 4u
+#define BEHIND_USEC USEC_SEC
+
+#define SEAM(name) __typeof__(name) __real_##name, __wrap_##name
+
+SEAM(engine_dir_open);
+SEAM(kv_new);
+SEAM(stores_new);
+SEAM(net_loop_post);
+SEAM(dist_index_match);
+SEAM(kv_safe_time_get);
+
+/* ---- sizes ---- */
+
+/* Takes the place of base/capacity.c. All nodes of a world get the same size. */
+size_t capacity(const char *name, size_t usual, size_t least)
+{
+    uint64_t hash = hash_str(str_of(name), play.settings->seed);
+    if (hash % 100 >= play.settings->tiny_percent)
+        return usual;
+    return usec_min(least * (1 + hash / 100 % TINY_FACTOR_MAX), usual);
+}
+
+/* A disk in memory needs no reserve. */
+int __wrap_engine_dir_open(const struct engine_dir_conf *conf, struct engine_dir **out,
+                           struct buf *out_why)
+{
+    struct engine_dir_conf own = *conf;
+    own.reserve_bytes = 0;
+    return __real_engine_dir_open(&own, out, out_why);
+}
+
+/* With a short log, a node that was away needs a snapshot. */
+int __wrap_kv_new(const struct kv_conf *conf, struct kv **out)
+{
+    struct kv_conf own = *conf;
+    own.limits.log_segment_bytes = capacity("file of the log", 1 << 20, 64 << 10);
+    own.limits.log_bytes_max = capacity("log of a range", 64 << 20, 16 << 10);
+    own.limits.batch_bytes_max = capacity("entry of the log", 1 << 20, 512);
+    own.limits.snapshot_part_bytes = capacity("part of a snapshot", 512 << 10, 1024);
+    return __real_kv_new(&own, out);
+}
+
+int __wrap_stores_new(const struct stores_conf *conf, struct stores **out)
+{
+    struct stores_conf own = *conf;
+    own.has_tiny_steps = capacity("step of a broadcast", 100, 1) < 100;
+    return __real_stores_new(&own, out);
+}
+
+/* ---- points within a turn at which other threads may run ---- */
+
+void __wrap_net_loop_post(struct net_loop *from, struct net_loop *to, struct net_message *message,
+                          void (*fn)(struct net_loop *here, struct net_message *message))
+{
+    sys_preempt(1);
+    __real_net_loop_post(from, to, message, fn);
+}
+
+void __wrap_dist_index_match(const struct dist_index *index, struct str tenant, struct str topic,
+                             struct dist_match *out)
+{
+    __real_dist_index_match(index, tenant, topic, out);
+    sys_preempt(10);
+}
+
+usec_t __wrap_kv_safe_time_get(const struct kv_store *s)
+{
+    /* While a replica is behind, its loop is about to change what this one reads. */
+    bool is_behind = __real_kv_safe_time_get(s) + BEHIND_USEC < net_clock_now();
+    sys_preempt(is_behind ? 100 : 1);
+    return __real_kv_safe_time_get(s);
+}
