@@ -8,7 +8,6 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include <inttypes.h>
 
-#include "base/capacity.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "cluster/parcel.h"
@@ -25,7 +24,7 @@
 #include "stores/core/stores_priv.h"
 
 /* of the QoS 0 messages that wait for an attach on one loop; further ones are dropped */
-#define DEFERRED_BYTES_MAX ((uint32_t)capacity("deferred pushes", 8388608, 512))
+#define DEFERRED_BYTES_MAX 8388608u
 
 struct effect_message {
     struct net_message message;
