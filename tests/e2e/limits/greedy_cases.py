@@ -435,7 +435,8 @@ def test_will_and_qos_2_reach_thousands_of_groups_once(w):
 
 
 def test_qos_2_for_thousands_of_groups_waits_at_the_gate(w):
-    n, _ = metrics_node(w, 'memory_max = "32M";\n')
+    """Up to some hundred messages are stored before the first PUBREC. Without a disk, their rows would count."""
+    n, _ = metrics_node(w, 'memory_max = "32M";\n', data=True)
     worker = connected_to(n.port, 5, cid="worker", **PERSISTENT)
     worker.subscribe(*[("$share/g%d/jobs" % number, 2) for number in range(5000)])
     worker.disconnect(wait=True)
