@@ -7,6 +7,8 @@ TCFLAGS = $(filter-out -Wmissing-prototypes,$(CFLAGS)) $(TEST_INCLUDES)
 UNITS  := $(patsubst %,$(B)/unit/%.test,$(sort $(notdir $(patsubst %/,%,$(dir $(wildcard tests/unit/*/*/test_*.c))))))
 GOLDEN := $(patsubst tests/golden/%.c,$(B)/golden/%.test,$(wildcard tests/golden/*.c))
 SIMS   := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/*.c))
+# A sanitizer defines the same functions of the C library as the system of this simulator.
+SIMS   := $(filter-out $(if $(SAN),$(B)/sim/mqtt),$(SIMS))
 FUZZ   := $(patsubst tests/fuzz/fuzz_%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
 # Modules with threads, whose unit tests also run under ThreadSanitizer (make SAN=thread tsan); their deadlines: tests/lib/slow.h.
 THREADED := $(filter net http engine accounts cluster directory kv dist stores auth broker store_faults,$(notdir $(UNITS:.test=)))
@@ -76,9 +78,11 @@ sim: $(SIMS) ## some seeds of each simulator
 	@scripts/ci/run-sim short $^
 sims: $(SIMS)
 # Long searches use their own build for this processor. It takes two minutes and simulates a fifth more.
-sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
-	@$(MAKE) -s B=$(B)/fast OPT='-O3 -march=native -flto=auto' sims
-	@scripts/ci/run-sim long $(SIMS:$(B)/%=$(B)/fast/%)
+# The linker cannot redirect the calls of SIM_SEAMS in such a build.
+FAST_SIMS := $(patsubst $(B)/%,$(B)/fast/%,$(filter-out $(B)/sim/mqtt,$(SIMS)))
+sim-long: $(B)/sim/mqtt ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
+	@$(MAKE) -s B=$(B)/fast OPT='-O3 -march=native -flto=auto' $(FAST_SIMS)
+	@scripts/ci/run-sim long $(FAST_SIMS) $(B)/sim/mqtt
 release-check: all ## before a release, some hours: the full suite, long searches, simulators under sanitizers, the whole lab
 	@TEST_TIMEOUT=28800 scripts/ci/run-tests "scripts/check all" "$(MAKE) -s sim-long" \
 	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" scripts/soak "tests/e2e/chaos --minutes 60" \
