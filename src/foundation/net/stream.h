@@ -129,7 +129,7 @@ size_t net_stream_blob_share(const struct net_stream *s);
  * follows. */
 bool net_stream_await_drained(struct net_stream *s);
 /* Requests a call of drained() if the buffer of net_stream_out and the unsent blobs have at
- * least n bytes.  The call comes when the unsent output is at or below the low water mark. */
+ * least n bytes.  The call follows a write that leaves no more than the low water mark. */
 void net_stream_request_drained(struct net_stream *s, size_t n);
 
 /* Stops reading until each call has its net_stream_resume.  Input stays in the kernel and slows

@@ -304,14 +304,17 @@ static ssize_t write_once(struct net_stream *s, size_t n)
     return r < 0 ? -errno : r;
 }
 
-/* Schedules drained() when the output falls to the low water mark after it was above the high
- * one. */
-static void watermarks_check(struct net_stream *s)
+static void check_high_water(struct net_stream *s)
 {
-    size_t len = net_stream_out_len(s);
-    if (len > net_stream_high_bytes(s)) {
+    if (net_stream_out_len(s) > net_stream_high_bytes(s))
         s->wants_drained = true;
-    } else if (s->wants_drained && len <= net_stream_low_bytes(s)) {
+}
+
+/* Call it only after a write.  An owner whose own limit lies below the low water mark answers drained()
+ * with a new request, and would keep the loop busy for as long as its peer reads nothing. */
+static void check_low_water(struct net_stream *s)
+{
+    if (s->wants_drained && net_stream_out_len(s) <= net_stream_low_bytes(s)) {
         s->wants_drained = false;
         net_stream_schedule(s, NET_STREAM_TODO_DRAINED);
     }
@@ -336,7 +339,7 @@ bool net_stream_can_write(const struct net_stream *s)
 
 void net_stream_output_changed(struct net_stream *s)
 {
-    watermarks_check(s);
+    check_high_water(s);
     net_stream_update_charge(s);
     net_stream_update_events(s);
 }
@@ -386,6 +389,8 @@ void net_stream_write_now(struct net_stream *s, size_t bytes_max)
     } else {
         compact(s->out);
     }
+    if (s->written_total > before || !s->out)
+        check_low_water(s);
     net_stream_output_changed(s);
 }
 
@@ -412,7 +417,7 @@ void net_loop_flush(struct net_loop *l)
             /* Otherwise megabytes of tiny messages would get their frames in one later turn. */
             if (s->ws && s->out)
                 ws_frame_output(s);
-            watermarks_check(s);
+            check_high_water(s);
             net_stream_update_charge(s);
         } else {
             net_stream_write(s);

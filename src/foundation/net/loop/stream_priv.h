@@ -178,7 +178,7 @@ void net_stream_write(struct net_stream *s);
 void net_stream_write_now(struct net_stream *s, size_t bytes_max);
 /* Tells whether there is output that neither a full socket nor the write rate holds back. */
 bool net_stream_can_write(const struct net_stream *s);
-/* Updates the water marks, the charge and the watched events. */
+/* Updates the high water mark, the charge and the watched events. */
 void net_stream_output_changed(struct net_stream *s);
 
 /* Appends bytes that are not payload (WebSocket control frames) after all output so far. */

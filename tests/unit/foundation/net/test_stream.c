@@ -93,6 +93,37 @@ START_TEST(buffered_data_is_charged_to_the_budget)
 }
 END_TEST
 
+/* While memory is short, the broker stops its deliveries below the low water mark. It answers drained()
+ * with a new request, so a call without progress would keep the loop busy for as long as the client stalls. */
+START_TEST(drained_needs_progress)
+{
+    size_t n = (size_t)20 * 1000 * 1000;
+    pair_listen((struct net_listener_conf){.limits = {.out_high_bytes = 8 * n}});
+    pair_dial((struct net_stream_conf){0});
+    turn_until(pair_loop, pair_server.s != NULL && pair_client.is_open);
+    net_stream_pause(pair_client.s);
+    uint8_t *big = mem_new(n);
+    buf_put(net_stream_out(pair_server.s), big, n);
+    net_loop_turn(pair_loop, 0);
+
+    for (int i = 0; i < 10; i++) {
+        uint64_t written = net_stream_written_total(pair_server.s);
+        pair_server.is_drained = false;
+        buf_put_u8(net_stream_out(pair_server.s), 0);
+        net_stream_request_drained(pair_server.s, 1000);
+        net_loop_turn(pair_loop, 0);
+        net_loop_turn(pair_loop, 0);
+        if (net_stream_written_total(pair_server.s) == written)
+            ck_assert(!pair_server.is_drained);
+    }
+
+    net_stream_resume(pair_client.s);
+    turn_until(pair_loop, pair_server.is_drained);
+    mem_free(big);
+    pair_finish();
+}
+END_TEST
+
 START_TEST(unread_data_is_offered_again)
 {
     pair_listen((struct net_listener_conf){.limits = {.unused_bytes_max = 1000000}});
@@ -382,6 +413,7 @@ Suite *stream_suite(void)
     tcase_add_test(t, stream_carries_data);
     tcase_add_test(t, slow_reader);
     tcase_add_test(t, buffered_data_is_charged_to_the_budget);
+    tcase_add_test(t, drained_needs_progress);
     tcase_add_test(t, unread_data_is_offered_again);
     tcase_add_test(t, too_much_unread_data_closes_the_stream);
     tcase_add_test(t, close_delivers_what_was_written);
