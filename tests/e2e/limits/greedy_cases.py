@@ -3,6 +3,7 @@ SPDX-License-Identifier: Apache-2.0"""
 import collections
 import contextlib
 import os
+import signal
 import socket
 import threading
 import time
@@ -168,6 +169,25 @@ def test_pictures_on_their_way_to_other_nodes_count(w):
             sender.start()
         for sender in senders:
             sender.join()
+
+
+def test_small_input_passes_connections_with_much_to_do(w):
+    n = w.node()
+    n.edit("workers = %d;" % w.args.workers, "workers = 1;")
+    n.start()
+    watcher, device = connected_to(n.port), connected_to(n.port)
+    watcher.subscribe(("done", 0))
+    pingers = [connected_to(n.port) for _ in range(800)]
+
+    pause([n])
+    for pinger in pingers:
+        pinger.s.sendall(b"\xc0\0" * 7500)
+        pinger.publish("done", "pinger")
+    device.publish("done", "device")
+    n.process.send_signal(signal.SIGCONT)
+
+    order = [watcher.message()[1] for _ in range(len(pingers) + 1)]
+    assert order[-1] == "pinger"
 
 
 def test_unread_answers_are_bounded_without_any_limit(w):

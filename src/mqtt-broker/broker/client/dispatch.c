@@ -579,7 +579,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     struct broker_conn *c = arg;
     usec_t began = net_loop_turn_usec(c->loop->net);
     broker_input_end_packet(c);
-    if (broker_input_must_pause(c, began))
+    if (broker_input_must_pause(c, n, began))
         return 0;
 
     size_t unread = net_stream_out_len(s), used = handle_packets(c, p, n, began);

@@ -2,8 +2,8 @@
  *
  * Time: one read can bring thousands of packets, and each of them can have thousands of receivers. So a
  * connection gets a *slice* of some milliseconds, and is then *put off* until a later turn. In a turn that
- * is long already, it is put off before its first packet. Those that have had no slice continue first, so
- * an ordinary client does not wait behind all that have too much to do.
+ * is long already, it is put off before its first packet. Those that have brought only a few bytes and have
+ * had no slice continue first, so an ordinary client does not wait behind all that have too much to do.
  *
  * Memory: a connection is not read while its client does not read the answers, or while there is no memory
  * for the rest of its large packet.
@@ -23,6 +23,8 @@
 #define UNREAD_BYTES_SHORT ((size_t)256 << 10)
 #define UNREAD_BYTES_MIN ((size_t)32 << 10)
 #define LARGE_PACKET_BYTES ((size_t)32 << 10)
+/* A thousand connections that each bring a full read of pings need no second slice, but a second in all. */
+#define LIGHT_INPUT_BYTES ((size_t)4 << 10)
 #define UNREAD_PAUSE_USEC (100 * USEC_MSEC)
 #define MEMORY_PAUSE_USEC (20 * USEC_MSEC)
 
@@ -39,7 +41,7 @@ static void put_off(struct broker_conn *c, struct buf *queue)
 
 void broker_input_yield(struct broker_conn *c)
 {
-    put_off(c, &c->loop->client.put_off.after_slice);
+    put_off(c, &c->loop->client.put_off.heavy);
 }
 
 /* Gives slices to the connections of the queue until the turn has lasted `until`, and to one at least. */
@@ -70,13 +72,13 @@ static void on_timer(void *arg, usec_t now)
     usec_t until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
 
     l->is_giving_turns = true;
-    continue_queue(l, &waiting->without_slice, until);
-    continue_queue(l, &waiting->after_slice, until);
+    continue_queue(l, &waiting->light, until);
+    continue_queue(l, &waiting->heavy, until);
     l->is_giving_turns = false;
 
     if (l->taken_over.n > 0)
         net_loop_defer(l->net, &l->tick);
-    if (waiting->without_slice.n + waiting->after_slice.n > 0)
+    if (waiting->light.n + waiting->heavy.n > 0)
         net_timer_set(l->net, &waiting->timer, now + 1);
 }
 
@@ -100,7 +102,7 @@ bool broker_input_has_unread_answers(struct broker_conn *c)
            bytes >= c->listener->out_bytes_max + UNREAD_BYTES_SHORT;
 }
 
-bool broker_input_must_pause(struct broker_conn *c, usec_t began)
+bool broker_input_must_pause(struct broker_conn *c, size_t input_bytes, usec_t began)
 {
     struct broker_loop *l = c->loop;
     if (!c->is_open)
@@ -112,7 +114,8 @@ bool broker_input_must_pause(struct broker_conn *c, usec_t began)
         return true;
     }
     if (unlikely(began >= NET_LOOP_LONG_TURN_USEC) && !l->is_giving_turns) {
-        put_off(c, &l->client.put_off.without_slice);
+        struct broker_put_off *waiting = &l->client.put_off;
+        put_off(c, input_bytes <= LIGHT_INPUT_BYTES ? &waiting->light : &waiting->heavy);
         return true;
     }
     return false;
@@ -143,6 +146,6 @@ void broker_input_init(struct broker_loop *l)
 void broker_input_deinit(struct broker_loop *l)
 {
     net_timer_del(l->net, &l->client.put_off.timer);
-    buf_deinit(&l->client.put_off.without_slice);
-    buf_deinit(&l->client.put_off.after_slice);
+    buf_deinit(&l->client.put_off.light);
+    buf_deinit(&l->client.put_off.heavy);
 }

@@ -38,7 +38,7 @@ struct broker_client_loop {
     struct session_out out[BROKER_STEP_DEPTH]; /* one for each nested step */
     unsigned depth;                            /* the number of nested steps */
     struct broker_put_off { /* the conn_id of connections that continue in a later turn (input.c) */
-        struct buf without_slice, after_slice;
+        struct buf light, heavy;
         struct net_timer timer;
     } put_off;
     struct list put_off_requests; /* these two: subscribe.c */
