@@ -22,6 +22,7 @@ class Round:
         self.testbed = Testbed(plan, broker)
         self.findings, self.loads = [], []
         self.bystander = None
+        self.turn_usec = 0  # of the longest turn in the last phase
         self.began = time.monotonic()
 
     def play(self):
@@ -52,7 +53,7 @@ class Round:
 
     def note(self, text):
         if self.is_verbose:
-            print("    %5.1f s  %s" % (time.monotonic() - self.began, text), flush=True)
+            print("    %5.1f s  turn %3d ms  %s" % (time.monotonic() - self.began, self.turn_usec // 1000, text), flush=True)
 
     @contextlib.contextmanager
     def beside_bystander(self, sends_to_absent):
@@ -86,6 +87,7 @@ class Round:
 
     def check_nodes(self, phase):
         self.must_stop(phase)
+        self.turn_usec = max(node.meter.turn_usec_max for node in self.testbed.nodes)
         self.add(checks.long_turns(self.testbed), phase)
 
     async def perform(self, phase, work, seconds):
