@@ -233,7 +233,8 @@ static void query_attached(struct inbox_machine *m, struct str fields, struct bu
  * enough work, and the next command continues. */
 struct list_work {
     uint64_t sub_count;
-    uint64_t bytes; /* of the elements, and of the rows that they delete */
+    uint64_t
+        bytes; /* of the elements, of the rows that they delete, and of the wills that they move */
 };
 
 static bool has_room(const struct list_work *work)
@@ -256,6 +257,8 @@ static void put_session_element(struct inbox_machine *m, const struct inbox_sess
         work->sub_count += s->sub_count;
     }
     work->bytes += row_count * inbox_deletion_bytes(tenant.n + client.n);
+    if (s->will != NULL)
+        work->bytes += s->will->len;
 }
 
 /* Completes a list command with the elements in m->value. Writes nothing when there are none. */
@@ -470,9 +473,9 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
     }
 
     const struct heap *wills = inbox_pending_wills(m);
-    size_t list_bytes_max = m->value.n + INBOX_DELETION_BYTES_MAX;
-    for (size_t i = 0;
-         i < wills->count && i < 4 * DUE_MAX && count < 2 * DUE_MAX && m->value.n < list_bytes_max;
+    size_t will_bytes = 0; /* the leader copies each one into an effect */
+    for (size_t i = 0; i < wills->count && i < 4 * DUE_MAX && count < 2 * DUE_MAX &&
+                       will_bytes < INBOX_DELETION_BYTES_MAX;
          i++) {
         const struct inbox_pending_will *w =
             container_of(wills->slot[i].node, struct inbox_pending_will, retry);
@@ -481,6 +484,7 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
         inbox_element_put(&m->value,
                           &(struct inbox_element){str_view(w->tenant->name, w->tenant->len),
                                                   w->client.view, w->incarnation, w->id, true});
+        will_bytes += w->tenant->len + w->client.view.n + w->message.view.n;
         count++;
     }
     /* an empty list is enough to trigger inbox_notify_stalled */

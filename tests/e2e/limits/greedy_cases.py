@@ -480,3 +480,20 @@ def test_wills_that_have_waited_arrive_once(w):
     device = connected_to(n.port, cid=fleet[-1], clean=False)
     assert sorted(int(device.message(CLUSTER_TIMEOUT)[1]) for _ in range(count)) == list(range(count))
     device.nothing()
+
+
+def test_large_wills_that_are_due_together_arrive_once(w):
+    """They are several times as much as a loop moves at once."""
+    n, _ = metrics_node(w, "")
+    t, count = topic("presence"), 300
+    watcher = connected_to(n.port)
+    watcher.subscribe((t, 1))
+    devices = [connected_to(n.port, will=(t, "%d %s" % (number, "x" * 60000), 1)) for number in range(count)]
+
+    pause([n])
+    for device in devices:
+        device.s.close()
+    n.process.send_signal(signal.SIGCONT)
+
+    assert sorted(int(watcher.message()[1].split()[0]) for _ in range(count)) == list(range(count))
+    watcher.nothing()

@@ -443,6 +443,8 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
         codec_msg_encode_origin(&c->scratch,
                                 &(struct codec_msg_origin){a->user, a->address, a->will_login});
     }
+    live->will_kib = (uint16_t)usec_min(c->scratch.n >> 10, UINT16_MAX);
+
     bool is_limited = a->queue_len_max > 0 && a->queue_len_max < INBOX_LIMIT_MAX;
     struct inbox_attach command = {.tenant = a->tenant,
                                    .client = a->client,

@@ -1,4 +1,4 @@
-/* Persistent sessions: detach, subscriptions, acknowledgements and QoS 2 exchanges.
+/* Persistent sessions: subscriptions, acknowledgements and QoS 2 exchanges.
  *
  * Each operation is one command to the range of the session, which checks incarnation and attach_seq. A
  * subscription needs two commands: first the inbox, then the route with a time of the inbox as its
@@ -79,61 +79,6 @@ static void finish_with_outcome(struct session_op *request, enum outcome outcome
     session_op_free(request);
     if (done != NULL)
         done(arg, outcome);
-}
-
-/* ---- detach ---------------------------------------------------------------------------------- */
-
-/* Repeats the command until it succeeds. Otherwise the session would stay attached to a living
- * node: it would not expire, and its will would not be published. */
-static void finish_detach(struct session_op *request, enum outcome outcome,
-                          const struct inbox_reply *reply)
-{
-    stores_done *done = request->done;
-    void *arg = request->arg;
-    (void)reply;
-    request->done = NULL;
-    if (!outcome_is_temporary(outcome) || !stores_op_retry_forever(&request->op))
-        session_op_free(request);
-    if (done != NULL)
-        done(arg, outcome);
-}
-
-/* Stops the deliveries to the connection at once, then tells the inbox. */
-/* The will replaces the retained messages of other clients up to this time; 0: all of them.
- *
- * While all disks hang, a device gives up its connection and returns under another identifier. Its
- * will becomes due seconds later, possibly after the new birth. We know when that connection ended,
- * so a doubt about the clocks counts for the will. After a failure of the node it counts against it. */
-static uint64_t alive_hlc_of(struct stores_client *c, const struct stores_detach *d)
-{
-    if (d->alive_at != 0)
-        return stores_time_before(c, d->alive_at);
-    if (d->ended_at == 0)
-        return 0;
-    return stores_time_before(c, d->ended_at) + hlc_of_ms(2 * CONTACT_CLOCK_ERROR_USEC / USEC_MSEC);
-}
-
-void stores_detach(struct stores_client *c, const struct stores_session *s,
-                   const struct stores_detach *d, stores_done *done, void *arg)
-{
-    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_detach);
-    request->done = done;
-    request->arg = arg;
-    struct stores_live_session *live = stores_live_session_find(c, s->tenant, s->client);
-    if (live != NULL && live->incarnation == s->incarnation && live->attach_seq == s->attach_seq)
-        stores_live_session_free(c, live);
-
-    struct inbox_detach detach = {.ref = ref_of(s),
-                                  .expiry_sec = d->expiry_sec,
-                                  .keep_will = !d->is_will_discarded,
-                                  .sent = d->sent_seq,
-                                  .reason = d->reason};
-    if (detach.keep_will && stores_can(c, FORMAT_CAN_LATE_WILLS)) {
-        detach.will_delay_sec_min = d->alive_at != 0 ? d->will_delay_sec_min : 0;
-        detach.alive_hlc = alive_hlc_of(c, d);
-    }
-    inbox_command_detach(&request->op.bytes, &detach);
-    stores_op_send(&request->op);
 }
 
 /* ---- subscriptions --------------------------------------------------------------------------- */

@@ -22,6 +22,11 @@ struct stores_group_checks {
     struct net_timer timer;
 };
 
+struct stores_detaches {
+    struct list waiting; /* those with large wills (detach.c) */
+    size_t moving_kib;   /* of the large wills whose detaches are in progress */
+};
+
 struct stores_purge_progress {
     struct net_timer timer;
     usec_t began_at; /* 0: nothing was logged */
