@@ -4,8 +4,8 @@ Some hypervisors take back each free block of 2 MiB. The next use of such a page
 otherwise, and the guest counts that as processor time of the thread: one copy of 8 MiB then takes 60 ms instead of 4."""
 import mmap
 
-RESERVE_BYTES = 4 << 30  # three nodes, their data and the load
-STRIDE_BYTES = 1 << 20
+RESERVE_BYTES = 2 << 30  # three nodes, their data and the load
+STRIDE_BYTES = 256 << 10
 
 
 def available_bytes() -> int:
@@ -14,8 +14,8 @@ def available_bytes() -> int:
 
 
 def reserve_pages() -> mmap.mmap:
-    """Uses much memory once, and frees all of it but one page in each MiB. So no block is wholly free, and the kernel
-    hands out the rest of these blocks first. That lasts until the result is closed."""
+    """Uses much memory once, and frees all of it but a page in each stride. So no block is wholly free, and the kernel
+    hands out the rest of these blocks first. That lasts until the result is closed, or the kernel compacts its memory."""
     size = min(RESERVE_BYTES, available_bytes() // 2) // STRIDE_BYTES * STRIDE_BYTES
     area = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
     area.madvise(mmap.MADV_NOHUGEPAGE)
