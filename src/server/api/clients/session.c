@@ -24,11 +24,13 @@ struct session_request {
     struct buf text; /* holds the strings of `peer_request` */
     api_peer_cb *done;
     struct codec_json *connection; /* the answer to api_session_find */
+    struct buf connection_text;    /* the same, as it came */
 };
 
 static void session_request_free(struct session_request *call)
 {
     codec_json_free(call->connection);
+    buf_deinit(&call->connection_text);
     buf_deinit(&call->text);
     mem_free(call);
 }
@@ -108,24 +110,37 @@ static void put_metadata(const struct session_request *call, struct buf *b)
     buf_put_u8(b, '}');
 }
 
+/* Adds the fields from the client's node, except those that the store of its session knows better. */
+static void put_connection(const struct session_request *call, bool is_stored, struct buf *b)
+{
+    /* A clean session has up to a megabyte of filters, and printing them again would take 50 ms. */
+    struct str text = buf_str(&call->connection_text);
+    if (!is_stored && codec_json_get(call->connection, "topicFilters") != NULL) {
+        api_put_json(b, NULL, str_view(text.p + 1, text.n - 2)); /* without the braces */
+        return;
+    }
+
+    const struct codec_json *value;
+    struct str key;
+    for (void *at = NULL; codec_json_next(call->connection, &at, &key, &value);) {
+        if (is_stored && (str_eq(key, STR("queued")) || str_eq(key, STR("oldestAt"))))
+            continue;
+        api_put_text(b, NULL, key);
+        buf_put_u8(b, ':');
+        codec_json_print(value, b);
+    }
+}
+
 /* Sends BifroMQ's fields, those from the client's node, and what the stores know better. */
 static void queues_found(void *arg, const struct api_client_queues *queues)
 {
     struct session_request *call = arg;
-    const struct codec_json *value;
-    struct str key;
     struct buf b = {0};
     buf_put_u8(&b, '{');
     api_put_text(&b, "tenantId", call->peer_request.tenant);
     api_put_text(&b, "type", STR("MQTT"));
     put_metadata(call, &b);
-    for (void *at = NULL; codec_json_next(call->connection, &at, &key, &value);) {
-        if (queues->is_stored && (str_eq(key, STR("queued")) || str_eq(key, STR("oldestAt"))))
-            continue;
-        api_put_text(&b, NULL, key);
-        buf_put_u8(&b, ':');
-        codec_json_print(value, &b);
-    }
+    put_connection(call, queues->is_stored, &b);
     if (queues->is_stored)
         api_put_number(&b, "queued", queues->queued);
     if (queues->oldest_ms)
@@ -144,6 +159,7 @@ static void find_done(void *arg, const struct uuid *node, const struct api_peer_
     (void)node;
     if (api_peer_item_next(&rest, &item)) {
         call->connection = api_json_parse(item.json);
+        buf_put_str(&call->connection_text, item.json);
         api_client_queues_read(call->request, call->peer_request.tenant, call->peer_request.client,
                                call->connection, queues_found, call);
         return;
