@@ -19,6 +19,7 @@
 #define FALL_INTERVALS 16
 #define STEP_DIVISOR 12 /* the load changes when the average differs by this part */
 #define SAMPLE_MAX 1024
+#define SAMPLE_BYTES_MAX 1024 /* a key with a client identifier can have 130 KB */
 #define SAMPLES_PER_SEC 640
 #define SAMPLE_INTERVALS 4 /* after so many, no better key is expected */
 #define SAMPLE_MIN 512     /* fewer keys do not show where the load is */
@@ -61,7 +62,7 @@ static void add_sample(struct kv_replica *r, struct str key)
     struct kv_meter *m = &r->meter;
     struct buf *slot = &m->sample[m->sample_count++ % SAMPLE_MAX];
     slot->n = 0;
-    buf_put_str(slot, key);
+    buf_put(slot, key.p, usec_min(key.n, SAMPLE_BYTES_MAX));
     m->work_to_sample =
         (int64_t)rng_below(&r->loop->rng, 2 * m->average * WORK_UNIT / SAMPLES_PER_SEC + 1);
 }

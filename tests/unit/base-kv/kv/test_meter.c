@@ -117,6 +117,26 @@ START_TEST(split_divides_the_load)
 }
 END_TEST
 
+/* The keys of a session with the longest identifier. */
+START_TEST(samples_of_long_keys_stay_small)
+{
+    static uint8_t key[130000];
+    struct range_out out = {0};
+    run(SETTLE_SECONDS, COMMANDS, 100, 0);
+    for (unsigned i = 0; i < 4 * COMMANDS; i++) {
+        key[0] = (uint8_t)(100 + i % 100);
+        range_out_reset(&out);
+        range_out_put(&out, str_view(key, sizeof key), STR(""));
+        kv_meter_count(&f.replica, &out);
+    }
+    range_out_deinit(&out);
+
+    for (size_t i = 0; i < 1000; i++)
+        ck_assert_uint_le(meter->sample[i].cap, 2048);
+    assert_near((uint8_t)kv_meter_plan_split(&f.replica, 2).p[0], 150, 15);
+}
+END_TEST
+
 START_TEST(load_of_one_session_is_indivisible)
 {
     run(SETTLE_SECONDS, COMMANDS, 1, 0);
@@ -200,6 +220,7 @@ Suite *suite_meter(void)
     tcase_add_test(t, bursts_and_little_work_have_no_load);
     tcase_add_test(t, load_rises_faster_than_it_falls);
     tcase_add_test(t, split_divides_the_load);
+    tcase_add_test(t, samples_of_long_keys_stay_small);
     tcase_add_test(t, load_of_one_session_is_indivisible);
     tcase_add_test(t, new_leader_continues_with_the_load_of_the_old_one);
     tcase_add_test(t, flowing_queues_are_seldom_measured);
