@@ -67,12 +67,12 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
                 bool is_synced)
 {
     leveldb::WriteBatch w;
-    uint64_t put_bytes = 0;
+    engine_level_compactor::written written = {};
     bool has_value_files = engine_has_value_files(&of(t)->conf);
     for (size_t i = 0; i < count; i++) {
         if (!change[i].is_new)
             of(t)->compactor->replaces(slice(change[i].key), &w, has_value_files);
-        put_bytes += change[i].is_del ? 0 : change[i].key.n + change[i].value.n;
+        written.add(change[i]);
         if (change[i].is_del)
             w.Delete(slice(change[i].key));
         else
@@ -81,7 +81,8 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
     leveldb::WriteOptions o;
     o.sync = is_synced;
     Status s = of(t)->db->Write(o, &w);
-    of(t)->compactor->wrote(w.ApproximateSize(), put_bytes);
+    written.bytes = w.ApproximateSize();
+    of(t)->compactor->wrote(written);
     return of(t)->env->error() < 0 ? of(t)->env->error() : error_of(s);
 }
 

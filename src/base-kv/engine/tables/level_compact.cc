@@ -24,9 +24,12 @@ constexpr unsigned BUSY_PERIODS_MAX = 4;      /* neither do those of a steady lo
 constexpr uint64_t DEAD_DIVISOR = 8;          /* C3 */
 constexpr uint64_t STEP_BYTES = 32 << 20;     /* C4 */
 constexpr uint64_t DEAD_STEP_FACTOR = 4; /* dead rows are only read, so a step takes more of them */
-constexpr uint64_t STEP_WRITE_BYTES = 24 << 20; /* C5 */
-constexpr uint64_t WARNING_BYTES = 16 << 20;    /* C6: before that limit */
-constexpr int WARNING_FILES = 10;               /* C6: of level 0; LevelDB stops at 12 */
+constexpr uint64_t STEP_WRITE_BYTES = 24 << 20;  /* C5 */
+constexpr uint64_t WARNING_BYTES = 16 << 20;     /* C6: before that limit */
+constexpr int WARNING_FILES = 10;                /* C6: of level 0; LevelDB stops at 12 */
+constexpr size_t LONG_KEY_BYTES = 1 << 10;       /* C7 */
+constexpr uint64_t LONG_KEY_BYTES_MAX = 8 << 20; /* C7 */
+constexpr uint64_t INDEX_COPIES = 3; /* C7: while a compaction builds an index and opens it */
 constexpr usec_t EARLY_LAG = 50 * USEC_MSEC, LATE_LAG = 500 * USEC_MSEC;
 
 } // namespace
@@ -77,7 +80,7 @@ void engine_level_compactor::load_samples()
     for (it->Seek(SAMPLE_PREFIX); it->Valid() && it->key().starts_with(SAMPLE_PREFIX); it->Next())
         unwritten_.push_back({it->key().ToString().substr(sizeof SAMPLE_PREFIX - 1),
                               std::strtoull(it->value().ToString().c_str(), nullptr, 10), 0});
-    wrote(0, 0);
+    wrote({});
 }
 
 /* A deletion does not say how large its row is, so some rows are read: fewer of a large write, and more
@@ -85,6 +88,10 @@ void engine_level_compactor::load_samples()
 void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch,
                                       bool has_value_files)
 {
+    /* Thousands of small rows may pass between two reads, and the long keys among them must not. */
+    if (key.size() > LONG_KEY_BYTES)
+        count_dead(key, key.size(), batch);
+
     write_rows_++;
     if (++unread_ < read_at_)
         return;
@@ -98,9 +105,15 @@ void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteB
         is_small ? std::min(small_distance_ + READ_DISTANCE / 2, SMALL_READ_DISTANCE) : 0;
     uint64_t distance =
         std::min(READ_DISTANCE + small_distance_ + write_rows_ / 4, SAMPLE_BYTES / (bytes + 1) + 1);
-    unsampled_bytes_ += unread_ * bytes;
+    count_dead(key, unread_ * bytes, batch);
     unread_ = 0;
     read_at_ = 1 + rng_u64(&random_) % distance;
+}
+
+void engine_level_compactor::count_dead(const leveldb::Slice &key, uint64_t bytes,
+                                        leveldb::WriteBatch *batch)
+{
+    unsampled_bytes_ += bytes;
     if (unsampled_bytes_ < SAMPLE_BYTES)
         return;
     unwritten_.push_back({key.ToString(), unsampled_bytes_, write_ + 1});
@@ -108,14 +121,26 @@ void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteB
     unsampled_bytes_ = 0;
 }
 
-void engine_level_compactor::wrote(uint64_t bytes, uint64_t put_bytes)
+void engine_level_compactor::written::add(const struct engine_change &change)
+{
+    if (!change.is_del)
+        put_bytes += change.key.n + change.value.n;
+    if (change.key.n <= LONG_KEY_BYTES)
+        return;
+
+    long_key_bytes += change.key.n;
+    put_bytes += INDEX_COPIES * change.key.n;
+}
+
+void engine_level_compactor::wrote(const written &write)
 {
     write_++;
     write_rows_ = 0;
-    put_bytes_ += put_bytes;
+    put_bytes_ += write.put_bytes;
+    unreported_long_key_bytes_ += write.long_key_bytes;
     report_lag();
-    uint64_t before = written_bytes_.fetch_add(bytes);
-    bool is_new_burst = before < NEW_BYTES_MIN && before + bytes >= NEW_BYTES_MIN;
+    uint64_t before = written_bytes_.fetch_add(write.bytes);
+    bool is_new_burst = before < NEW_BYTES_MIN && before + write.bytes >= NEW_BYTES_MIN;
     auto may_write = [this] { return put_bytes_ <= put_bytes_max_; };
     if (unwritten_.empty() && !is_new_burst && may_write())
         return;
@@ -126,6 +151,8 @@ void engine_level_compactor::wrote(uint64_t bytes, uint64_t put_bytes)
         new_bytes_ += s.bytes;
     }
     unwritten_.clear();
+    long_key_bytes_ += unreported_long_key_bytes_;
+    unreported_long_key_bytes_ = 0;
     if (!thread_.joinable())
         thread_ = std::thread(&engine_level_compactor::run, this);
     cond_.notify_all();
@@ -159,11 +186,17 @@ void engine_level_compactor::flush()
         db_->CompactRange(&last, &last);
 }
 
+bool engine_level_compactor::has_many_long_keys() const
+{
+    return long_key_bytes_ >= LONG_KEY_BYTES_MAX;
+}
+
 /* These two return false when the thread must end. */
 bool engine_level_compactor::sleep()
 {
     std::unique_lock<std::mutex> hold(mutex_);
-    return !cond_.wait_for(hold, calm_, [this] { return is_stopping_.load(); });
+    cond_.wait_for(hold, calm_, [this] { return is_stopping_ || has_many_long_keys(); });
+    return !is_stopping_;
 }
 
 bool engine_level_compactor::wait_until_due()
@@ -182,7 +215,9 @@ bool engine_level_compactor::wait_until_due()
     uint64_t before = 0;
     for (unsigned i = 0; i < BUSY_PERIODS_MAX && new_bytes_ > before; i++) {
         before = new_bytes_;
-        cond_.wait_for(hold, calm_, [this] { return is_stopping_ || new_bytes_ >= NEW_BYTES_MAX; });
+        cond_.wait_for(hold, calm_, [this] {
+            return is_stopping_ || new_bytes_ >= NEW_BYTES_MAX || has_many_long_keys();
+        });
     }
     return !is_stopping_;
 }
@@ -209,6 +244,7 @@ std::vector<engine_level_compactor::sample> engine_level_compactor::take_samples
         seen_by_all = std::min(seen_by_all, snapshot.second);
     std::vector<sample> taken{{"", 0, 0}};
     new_bytes_ = 0;
+    long_key_bytes_ = 0;
     for (const auto &entry : samples_)
         if (entry.second.write <= seen_by_all)
             taken.push_back(entry.second);

@@ -10,8 +10,10 @@
  * C3 Keys are compacted when an eighth of their bytes is dead, so the cost stays in proportion.
  * C4 One step merges few files: it needs little free space, and the destructor waits for one step.
  * C5 A fast writer waits for the end of a step. LevelDB would otherwise merge new files without end,
- * and never reach the levels with the dead rows. Deletions end by themselves, and do not count.
- * C6 Views wait behind a stopped writer. So the owner is warned in time, and slows the source of the rows. */
+ * and never reach the levels with the dead rows. Deletions end by themselves, and count only with long keys.
+ * C6 Views wait behind a stopped writer. So the owner is warned in time, and slows the source of the rows.
+ * C7 A long key fills a block, so it is also in the index of its file, which stays in memory. That holds for
+ * a deletion too. The compactor does not wait for calm while many of them are written. */
 #pragma once
 
 #include <atomic>
@@ -41,10 +43,18 @@ class engine_level_compactor final
                            std::chrono::microseconds calm);
     ~engine_level_compactor();
 
+    struct written {
+        uint64_t bytes;
+        uint64_t put_bytes;      /* C5 */
+        uint64_t long_key_bytes; /* C7 */
+
+        void add(const struct engine_change &change);
+    };
+
     /* For the thread that writes. Call `replaces` for each row that the batch deletes or may overwrite,
      * and `wrote` after the write; it may wait (C5). */
     void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch, bool has_value_files);
-    void wrote(uint64_t bytes, uint64_t put_bytes);
+    void wrote(const written &write);
     const leveldb::Snapshot *snapshot();
 
     /* Any thread may call. */
@@ -58,9 +68,11 @@ class engine_level_compactor final
     };
 
     void load_samples();
+    void count_dead(const leveldb::Slice &key, uint64_t bytes, leveldb::WriteBatch *batch);
     void report_lag();
     void run();
     void flush();
+    bool has_many_long_keys() const;
     bool sleep();
     bool wait_until_due();
     std::vector<sample> take_samples();
@@ -80,6 +92,7 @@ class engine_level_compactor final
     uint64_t write_rows_ = 0;           /* calls of `replaces` for the current write */
     uint64_t unread_ = 0, read_at_ = 1; /* rows since the last one that was read; before the next */
     uint64_t unsampled_bytes_ = 0;
+    uint64_t unreported_long_key_bytes_ = 0;
     uint64_t small_distance_ = 0;
     std::vector<sample> unwritten_;
     struct rng random_;
@@ -89,6 +102,7 @@ class engine_level_compactor final
     std::map<const leveldb::Snapshot *, uint64_t>
         snapshots_;                          /* with the last write that each sees */
     uint64_t new_bytes_ = 0;                 /* of the samples that no compaction has considered */
+    uint64_t long_key_bytes_ = 0; /* written since the last compaction began */
     std::atomic<uint64_t> written_bytes_{0}; /* since the last flush */
     std::atomic<uint64_t> put_bytes_{0}, put_bytes_max_{UINT64_MAX}; /* C5 */
     std::atomic<bool> is_stopping_{false};

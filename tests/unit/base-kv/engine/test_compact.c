@@ -165,6 +165,33 @@ START_TEST(the_end_of_a_burst_leaves_the_write_buffer)
 }
 END_TEST
 
+/* LevelDB keeps such keys in memory. These are less than a burst of other rows may leave behind. */
+START_TEST(deleted_long_keys_do_not_wait_for_calm)
+{
+    static uint64_t key[8000];
+    struct rng rng;
+    rng_init(&rng, 1);
+    for (size_t k = 0; k < countof(key); k++)
+        key[k] = rng_u64(&rng);
+
+    conf.write_buffer_bytes = 32 << 20;
+    restart(3600 * USEC_SEC);
+    for (int is_deleted = 0; is_deleted <= 1; is_deleted++) {
+        struct engine_batch *b = engine_batch_new();
+        for (uint64_t i = 0; i < 150; i++) {
+            key[countof(key) - 1] = htobe64(i);
+            if (is_deleted)
+                engine_batch_del(b, 1, str_view(key, sizeof key));
+            else
+                engine_batch_put(b, 1, str_view(key, sizeof key), STR("message"));
+        }
+        engine_state_write(state, b, NULL, 0);
+        engine_view_free(state, take_view());
+    }
+    wait_until_used(REST_MAX);
+}
+END_TEST
+
 START_TEST(a_restart_does_not_forget_deleted_rows)
 {
     restart(3600 * USEC_SEC);
@@ -303,6 +330,7 @@ static TCase *all_tests(const char *name, void (*set_up)(void))
     tcase_add_test(t, few_live_rows_keep_no_files);
     tcase_add_test(t, deleted_rows_free_their_space);
     tcase_add_test(t, the_end_of_a_burst_leaves_the_write_buffer);
+    tcase_add_test(t, deleted_long_keys_do_not_wait_for_calm);
     tcase_add_test(t, a_restart_does_not_forget_deleted_rows);
     tcase_add_test(t, a_view_only_delays_the_compaction);
     tcase_add_test(t, a_small_part_of_the_rows_frees_its_space);
