@@ -359,8 +359,10 @@ struct broker *broker_free(struct broker *b)
     broker_move_pace_deinit(b);
     broker_intake_stop(b);
     b->sys = broker_sys_free(b->sys);
-    for (unsigned i = 0; i < b->loop_count; i++)
+    for (unsigned i = 0; i < b->loop_count; i++) {
+        broker_order_stop(&b->loop[i]);
         broker_subscribe_stop(&b->loop[i]);
+    }
     broker_clients_stop(b);
     broker_visit_stop(b);
     broker_login_sync_stop(b);

@@ -134,6 +134,12 @@ static void schedule_retry(struct broker_waiting *w)
                       usec_add(broker_loop_now(l), CHECK_USEC));
 }
 
+/* One answer of the store can release a hundred retained messages, each for thousands of subscribers. */
+static bool has_time(const struct broker_loop *l)
+{
+    return net_loop_turn_usec(l->net) < usec_max(NET_LOOP_LONG_TURN_USEC, l->publish.retry_until);
+}
+
 /* Tells whether the message can be matched now. A retained message must be stored first, and
  * pending subscriptions that match the message must be in the index. */
 static bool check_ready(struct broker_waiting *w)
@@ -141,7 +147,13 @@ static bool check_ready(struct broker_waiting *w)
     const struct broker *b = w->loop->broker;
     if (!w->is_ready)
         return false;
-    if (!broker_pending_matches(b, w->tenant, w->msg->topic, w->ordered.pending_last))
+    if (b->is_stopping) {
+        w->ordered.result = BROKER_E_UNAVAILABLE;
+        return true;
+    }
+
+    if (has_time(w->loop) &&
+        !broker_pending_matches(b, w->tenant, w->msg->topic, w->ordered.pending_last))
         return true;
     schedule_retry(w);
     return false;
@@ -250,16 +262,35 @@ static void retain_put_done(void *arg, enum outcome outcome)
     try_deliver(w);
 }
 
+static void retry_first(struct broker_loop *l)
+{
+    struct list *first = list_pop_front(&l->publish.unmatched);
+    try_deliver(container_of(first, struct broker_waiting, ordered.unmatched));
+}
+
+/* The messages get a time of their own, so that they advance on a loop that is always busy. One that
+ * still has to wait goes to the end of the list, behind those that have had no turn. */
 static void on_retry_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
-    struct list all;
-    (void)now;
-    list_init(&all);
-    for (struct list *it; (it = list_pop_front(&l->publish.unmatched)) != NULL;)
-        list_push_back(&all, it);
-    for (struct list *it; (it = list_pop_front(&all)) != NULL;)
-        try_deliver(container_of(it, struct broker_waiting, ordered.unmatched));
+    struct list *unmatched = &l->publish.unmatched, end;
+    list_init(&end);
+    list_push_back(unmatched, &end);
+
+    l->publish.retry_until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
+    while (unmatched->next != &end && has_time(l))
+        retry_first(l);
+    l->publish.retry_until = 0;
+
+    list_del(&end);
+    if (!list_empty(unmatched))
+        net_timer_set_by(l->net, &l->publish.unmatched_timer, now + CHECK_USEC);
+}
+
+void broker_order_stop(struct broker_loop *l)
+{
+    while (!list_empty(&l->publish.unmatched))
+        retry_first(l);
 }
 
 void broker_order_init(struct broker_loop *l)

@@ -60,4 +60,6 @@ bool broker_order_is_needed(const struct broker_publishing *p);
 void broker_order_put(struct broker_publishing *p);
 
 void broker_order_init(struct broker_loop *l);
+/* Fails the messages that wait for a turn, as the stores are gone. */
+void broker_order_stop(struct broker_loop *l);
 void broker_order_deinit(struct broker_loop *l);

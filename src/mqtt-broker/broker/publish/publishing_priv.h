@@ -50,7 +50,7 @@ struct broker_waiting {
     struct stores_exchange exchange; /* the answer of the inbox about the packet identifier */
     struct {
         struct list
-            unmatched; /* in the list of the loop while it waits for a pending subscription */
+            unmatched; /* in the list of the loop while it waits for a pending subscription or a turn */
         uint64_t pending_last;     /* number of the last subscription that applies to the message */
         uint64_t sent_at;          /* time (hlc) of a retained message in the store */
         enum broker_result result; /* of the retain store */

@@ -79,8 +79,10 @@ struct broker_publish_conn {
 struct broker_publish_loop {
     struct broker_top_state top;
     struct map room_lines; /* by stores_room_id (room.c) */
-    struct list unmatched; /* messages that wait for pending subscriptions of any loop (order.c) */
+    struct list
+        unmatched; /* messages that wait for pending subscriptions, or for a turn (order.c) */
     struct net_timer unmatched_timer;
+    usec_t retry_until;    /* while that timer runs: the net_loop_turn_usec at which it stops */
     uint64_t asking_count; /* publishers that ask for room (backpressure.c) */
     struct broker_askers { /* the publishers that have asked in this period and the one before */
         uint64_t period, count, previous_count;
