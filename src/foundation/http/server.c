@@ -19,7 +19,8 @@
 #define IDLE_USEC_MAX (30 * USEC_SEC)
 #define SEND_USEC_MAX (60 * USEC_SEC)
 #define CONNECTION_COUNT_MAX 256
-#define BACKLOG 128
+/* Beyond it the kernel drops a SYN, and a health check in a flood of connections would wait a second. */
+#define BACKLOG 4096
 
 /* The budgets of the groups, in addition to the room for their largest requests. */
 #define STRANGERS_BYTES ((size_t)4 << 20)
