@@ -165,15 +165,11 @@ START_TEST(the_end_of_a_burst_leaves_the_write_buffer)
 }
 END_TEST
 
-/* LevelDB keeps such keys in memory. These are less than a burst of other rows may leave behind. */
+/* LevelDB keeps such keys in memory. Their 19 MB fit in the write buffer and its log, and are far
+ * smaller in a table, so the disk shows whether a compaction has begun. */
 START_TEST(deleted_long_keys_do_not_wait_for_calm)
 {
     static uint64_t key[8000];
-    struct rng rng;
-    rng_init(&rng, 1);
-    for (size_t k = 0; k < countof(key); k++)
-        key[k] = rng_u64(&rng);
-
     conf.write_buffer_bytes = 32 << 20;
     restart(3600 * USEC_SEC);
     for (int is_deleted = 0; is_deleted <= 1; is_deleted++) {
