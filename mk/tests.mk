@@ -6,9 +6,9 @@ TEST_INCLUDES := $(patsubst %/.,-I%,$(wildcard src/*/.)) -Itests
 TCFLAGS = $(filter-out -Wmissing-prototypes,$(CFLAGS)) $(TEST_INCLUDES)
 UNITS  := $(patsubst %,$(B)/unit/%.test,$(sort $(notdir $(patsubst %/,%,$(dir $(wildcard tests/unit/*/*/test_*.c))))))
 GOLDEN := $(patsubst tests/golden/%.c,$(B)/golden/%.test,$(wildcard tests/golden/*.c))
-SIMS   := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/*.c))
+SIM_NAMES := $(basename $(notdir $(wildcard tests/sim/*.c)))
 # A sanitizer defines the same functions of the C library as the system of this simulator.
-SIMS   := $(filter-out $(if $(SAN),$(B)/sim/mqtt),$(SIMS))
+SIMS   := $(filter-out $(if $(SAN),$(B)/sim/mqtt),$(SIM_NAMES:%=$(B)/sim/%))
 FUZZ   := $(patsubst tests/fuzz/fuzz_%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
 # Modules with threads, whose unit tests also run under ThreadSanitizer (make SAN=thread tsan); their deadlines: tests/lib/slow.h.
 THREADED := $(filter net http engine accounts cluster directory kv dist stores auth broker store_faults,$(notdir $(UNITS:.test=)))
@@ -115,7 +115,7 @@ QUICK_PLAIN := $(filter-out $(QUICK_SANITIZED:%=$(B)/unit/%.test),$(UNITS)) $(GO
 quick-sanitized-programs: $(QUICK_SANITIZED:%=$(B)/unit/%.test)
 quick-plain-programs: $(QUICK_PLAIN) $(SIMS)
 check-quick: quick-sanitized-programs
-	@$(call run_with_units,$(QUICK_PLAIN:$(B)/%=build/%) $(SIMS:$(B)/%="scripts/ci/run-sim quick build/%") \
+	@$(call run_with_units,$(QUICK_PLAIN:$(B)/%=build/%) $(SIM_NAMES:%="scripts/ci/run-sim quick build/sim/%") \
 	  $(QUICK_SANITIZED:%=$(B)/unit/%.test))
 check-units: unit-programs
 	@$(call run_with_units,$(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay))
