@@ -69,11 +69,11 @@ static void on_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct broker_put_off *waiting = &l->client.put_off;
-    usec_t until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
+    usec_t began = net_loop_turn_usec(l->net);
 
     l->is_giving_turns = true;
-    continue_queue(l, &waiting->light, until);
-    continue_queue(l, &waiting->heavy, until);
+    continue_queue(l, &waiting->light, began + NET_LOOP_LONG_TURN_USEC);
+    continue_queue(l, &waiting->heavy, began + BROKER_INPUT_SLICE_USEC);
     l->is_giving_turns = false;
 
     if (l->taken_over.n > 0)
@@ -113,9 +113,14 @@ bool broker_input_must_pause(struct broker_conn *c, size_t input_bytes, usec_t b
         broker_slow_pause(c, UNREAD_PAUSE_USEC);
         return true;
     }
-    if (unlikely(began >= NET_LOOP_LONG_TURN_USEC) && !l->is_giving_turns) {
-        struct broker_put_off *waiting = &l->client.put_off;
-        put_off(c, input_bytes <= LIGHT_INPUT_BYTES ? &waiting->light : &waiting->heavy);
+
+    /* The PUBACK of an ordinary client needs ten turns of three nodes. So while others have too much to do,
+     * they get only one slice of each turn together. */
+    struct broker_put_off *waiting = &l->client.put_off;
+    bool is_heavy = input_bytes > LIGHT_INPUT_BYTES;
+    bool is_in_line = is_heavy && waiting->heavy.n > 0;
+    if (unlikely(began >= NET_LOOP_LONG_TURN_USEC || is_in_line) && !l->is_giving_turns) {
+        put_off(c, is_heavy ? &waiting->heavy : &waiting->light);
         return true;
     }
     return false;
