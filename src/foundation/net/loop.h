@@ -84,6 +84,13 @@ void net_loop_expect_output(struct net_loop *l, size_t bytes);
  * time, and continues in the next turn. */
 #define NET_LOOP_LONG_TURN_USEC (25 * USEC_MSEC)
 
+/* A stream has a million small items in a second, so the clock is read only before some of them.
+ * The arguments describe the items so far. */
+static inline bool net_loop_is_clock_due(size_t item_count, size_t bytes)
+{
+    return item_count < 4 || item_count % 4 == 0 || bytes > item_count * NET_LOOP_SMALL_ITEM_BYTES;
+}
+
 static inline bool net_loop_is_turn_long(const struct net_loop *l)
 {
     return net_loop_turn_usec(l) >= NET_LOOP_LONG_TURN_USEC;

@@ -17,9 +17,12 @@ bool broker_input_must_pause(struct broker_conn *c, size_t input_bytes, usec_t b
 /* Pauses the stream until a later turn, as the connection has used up its slice of this one. */
 void broker_input_yield(struct broker_conn *c);
 
-static inline bool broker_input_is_slice_over(const struct broker_conn *c, usec_t began)
+/* Tells whether the slice is over, after so many packets and bytes. */
+static inline bool broker_input_is_slice_over(const struct broker_conn *c, usec_t began,
+                                              size_t packet_count, size_t bytes)
 {
-    return c->is_open && net_loop_turn_usec(c->loop->net) - began >= BROKER_INPUT_SLICE_USEC;
+    return net_loop_is_clock_due(packet_count, bytes) && c->is_open &&
+           net_loop_turn_usec(c->loop->net) - began >= BROKER_INPUT_SLICE_USEC;
 }
 
 static inline bool broker_input_is_put_off(const struct broker_conn *c)

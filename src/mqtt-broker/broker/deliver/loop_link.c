@@ -343,8 +343,8 @@ static void batch_end(struct broker_loop *l, struct broker_batch *b)
 static bool batch_deliver(struct broker_loop *l, struct broker_batch *b, usec_t until)
 {
     uint64_t bytes = 0;
-    while (b->delivered_bytes < b->bytes.n) {
-        if (net_loop_turn_usec(l->net) >= until)
+    for (size_t count = 0; b->delivered_bytes < b->bytes.n; count++) {
+        if (net_loop_is_clock_due(count, bytes) && net_loop_turn_usec(l->net) >= until)
             break;
         struct record *r = (struct record *)(void *)(b->bytes.p + b->delivered_bytes);
         b->delivered_bytes += r->len;

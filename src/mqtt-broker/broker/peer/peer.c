@@ -173,8 +173,10 @@ static enum verdict batch_accept(struct broker_loop *l, const struct uuid *node,
 static bool deliver_records(struct broker_loop *l, struct codec_cursor *c, bool *has_will)
 {
     bool is_put_off = broker_loop_link_has_own(l);
-    while (codec_cursor_left(c) > 0) {
-        if (net_loop_is_turn_long(l->net))
+    size_t total = codec_cursor_left(c);
+    for (size_t count = 0; codec_cursor_left(c) > 0; count++) {
+        size_t bytes = total - codec_cursor_left(c);
+        if (net_loop_is_clock_due(count, bytes) && net_loop_is_turn_long(l->net))
             is_put_off = true;
         if (!deliver_record(l, c, is_put_off, has_will))
             return false;
