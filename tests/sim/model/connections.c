@@ -66,8 +66,10 @@ static void check_end(struct model *m, const struct connection *c)
 
     const char *special = is_healthy(m, end) ? NULL : open_retained_kind(m, c);
     if (!c->session && c->previous && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX &&
-        is_healthy(m, end))
+        (is_healthy(m, end) || has_open_requests(c->previous)))
         special = "refused: behind its previous connection";
+    if (may_be_throttled(c) && c->previous->accepted_at == USEC_NEVER)
+        special = "disconnected: by its throttled CONNECT";
     model_report(m, c->ended_at,
                  special ? special
                          : circumstances(m, c->session ? "disconnected" : "refused", end, kind),
@@ -130,12 +132,12 @@ void check_connections(struct model *m)
         usec_t grace = c->previous ? PREVIOUS_USEC_MAX : 0;
         check_wait(m, c, c->connect, (struct span){c->connect->at + grace, c->accepted_at});
 
-        usec_t turn_at = 0;
+        usec_t before_at = 0;
         array_each (r, c->requests) {
             check_wait(m, c, r->line,
-                       (struct span){usec_max(r->line->at, turn_at), r->answered_at});
+                       (struct span){usec_max(r->line->at, before_at), r->answered_at});
             check_request(m, c, r);
-            turn_at = usec_max(turn_at, r->answered_at);
+            before_at = r->all_answered_at;
         }
         check_stranded(m, c);
     }

@@ -108,7 +108,8 @@ static void check_due(struct model *m, const struct group *g, const struct messa
 /* Tells whether the node has certainly got the acknowledgement, and has had the time to store it. */
 static bool is_settled(const struct model *m, const struct delivery *d)
 {
-    usec_t at = usec_add(d->line->qos == 0 ? d->line->at : d->acknowledged_at, MODEL_PROMPT_USEC);
+    usec_t done_at = d->line->qos == 0 ? d->line->at : turn_at(d->connection, d->acknowledged_at);
+    usec_t at = usec_add(done_at, MODEL_PROMPT_USEC);
     return at < d->connection->ended_at && !d->connection->has_stalled &&
            is_healthy(m, (struct span){d->message->effect.from, at});
 }
@@ -127,7 +128,8 @@ static void check_repetitions(struct model *m, const struct group *g, const stru
                                              : "twice: group, QoS 2",
                          "%s gives message %u to %s, and then to %s", g->name, msg->line->message,
                          first->line->client, d->line->client);
-        else if (first && msg->send_count == 1 && is_settled(m, first))
+        else if (first && msg->send_count == 1 && !d->connection->has_stalled &&
+                 is_settled(m, first))
             model_report(m, d->line->at, "twice: group",
                          "%s gives message %u to %s, and then to %s", g->name, msg->line->message,
                          first->line->client, d->line->client);

@@ -53,9 +53,8 @@ static void publish_derive(const struct model *m, struct message *msg)
 
     /* GUARANTEES, "The rule": "QoS 0 can be lost under overload or when a node fails". */
     usec_t last_sent_at = msg->send_count == 1 ? sent_at : msg->last_connection->ended_at;
-    if (msg->last_connection->session)
-        last_sent_at = usec_max(last_sent_at, msg->last_connection->accepted_at);
-    msg->effect = (struct span){sent_at, settled_at(m, last_sent_at)};
+    msg->effect =
+        (struct span){sent_at, settled_at(m, turn_at(msg->last_connection, last_sent_at))};
     msg->is_certain = is_healthy(m, msg->effect) && has_reached_node(msg, msg->effect.until);
 }
 

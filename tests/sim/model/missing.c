@@ -24,6 +24,19 @@ static uint64_t dropped_count(const struct client *client, const char *cause, bo
     return count;
 }
 
+/* GUARANTEES, "The rule": "A connected client sees no gap." So a fault that may have ended a clean session
+ * excuses nothing for as long as its connection still gets messages. */
+static struct span binding_span(const struct subscription *sub)
+{
+    const struct connection *c = sub->connection;
+    struct span span = sub->certain;
+    if (!is_persistent(c) && c->deliveries.count > 0) {
+        usec_t served_at = c->deliveries.at[c->deliveries.count - 1]->line->at;
+        span.until = usec_max(span.until, usec_min(served_at, sub->changed_at));
+    }
+    return span;
+}
+
 /* Returns the subscription that makes the message due with the highest QoS, or NULL. */
 static const struct subscription *demander_of(const struct message *msg, struct subscription **subs,
                                               size_t count)
@@ -32,7 +45,7 @@ static const struct subscription *demander_of(const struct message *msg, struct 
     for (size_t i = 0; i < count; i++) {
         const struct subscription *sub = subs[i];
         bool is_own = sub->connection->client == msg->connection->client;
-        if (span_covers(sub->certain, msg->effect) && !(is_own && sub->line->no_local) &&
+        if (span_covers(binding_span(sub), msg->effect) && !(is_own && sub->line->no_local) &&
             (!best || sub->line->qos > best->line->qos))
             best = sub;
     }
@@ -86,13 +99,25 @@ static bool is_safe_with_qos0(const struct model *m, const struct message *msg,
     return is_healthy(m, way) && m->queue_limit == 0;
 }
 
+/* Tells whether the session has no connection then, and its last one has left packets without an answer. */
+static bool has_left_work(const struct session *s, usec_t at)
+{
+    const struct connection *c = s->first;
+    while (c->next && c->next->accepted_at <= at)
+        c = c->next;
+    return c->ended_at <= at && has_open_requests(c);
+}
+
 static void report_missing(struct model *m, const struct message *msg, const struct session *s,
                            bool is_qos0, usec_t at)
 {
-    const char *kind = is_will(msg)        ? "missing: will"
-                       : is_last_word(msg) ? "missing: sent before DISCONNECT"
-                       : is_qos0           ? "missing: QoS 0"
-                                           : "missing";
+    const char *kind = is_qos0 ? "missing: QoS 0" : "missing";
+    if (is_will(msg))
+        kind = "missing: will";
+    else if (is_last_word(msg))
+        kind = "missing: sent before DISCONNECT";
+    else if (is_qos0 && has_left_work(s, msg->effect.from))
+        kind = "missing: QoS 0, after a busy connection";
     model_report(m, at, kind, "%s never gets message %u on %s", s->client->name, msg->line->message,
                  msg->topic->name);
 }

@@ -73,6 +73,7 @@ struct client {
 struct request {
     const struct history_line *line;
     usec_t answered_at;
+    usec_t all_answered_at; /* this one, and those before it in its connection */
     uint32_t code;
 };
 
@@ -83,6 +84,7 @@ struct subscription {
     const char *filter;
     struct group *group; /* NULL: it is not shared */
     struct span certain, possible;
+    usec_t changed_at;      /* by a later packet, at the earliest */
     usec_t unsubscribed_at; /* at the latest; a SUBSCRIBE that replaces it does not count */
 };
 
@@ -212,6 +214,12 @@ static inline bool is_persistent(const struct connection *c)
     return c->connect->expiry > 0;
 }
 
+static inline bool has_open_requests(const struct connection *c)
+{
+    return c->requests.count > 0 &&
+           c->requests.at[c->requests.count - 1]->all_answered_at == USEC_NEVER;
+}
+
 static inline struct span life_of(const struct connection *c)
 {
     return (struct span){c->connect->at, c->ended_at};
@@ -229,6 +237,14 @@ static inline bool has_rival_before(const struct connection *c)
     }
     return false;
 }
+
+/* LOGINS, "Failed logins and reconnect loops": a client whose connections end "more than 20 times, and more
+ * often than every 3 s, waits up to 5 s at each CONNECT." */
+bool may_be_throttled(const struct connection *c);
+
+/* GUARANTEES, "Overload": a packet waits for those before it in its connection. Returns when it is the turn
+ * of one that was sent at this time, or when the connection has ended without the answers. */
+usec_t turn_at(const struct connection *c, usec_t sent_at);
 
 /* When the broker takes the connection for ended. */
 struct span end_at_broker(const struct model *m, const struct connection *c);

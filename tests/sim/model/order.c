@@ -52,6 +52,8 @@ static void report(struct model *m, const struct delivery *d, const struct deliv
                        : early->connection != late->connection ? "order: next connection passes"
                        : early->send_count > 1                 ? "order: repeated publish"
                                                                : "order";
+    if (d->line->dup && may_have_expired(early, before->line->at))
+        kind = "order: expired message returns";
     model_report(m, d->line->at, kind, "%s gets message %u on %s after %u", d->line->client,
                  early->line->message, early->topic->name, late->line->message);
 }

@@ -105,7 +105,8 @@ static void describe(const struct model *m, const struct state *s, const struct 
     else if (old && old->line->qos == 2 && old->send_count > 1)
         what = ": repeated QoS 2";
     else if (old && !old->connection->session)
-        what = ": connection without CONNACK";
+        what = has_fault_named(m, "lossy", old->effect) ? ": connection without CONNACK, lossy node"
+                                                        : ": connection without CONNACK";
     else if (old && is_will(old))
         what = ": will";
     else if (old && newer && old->connection == newer->connection && !is_will(newer) &&
@@ -188,6 +189,17 @@ static bool may_be_half_cleared(const struct model *m, const struct state *s)
     return false;
 }
 
+/* With QoS 0, the client need not have read it there. */
+static bool went_to_earlier_connection(const struct message *msg, const struct connection *c)
+{
+    if (msg->line->qos == 0 && c->is_present && msg->effect.from < c->accepted_at)
+        return true;
+    array_each (d, msg->deliveries)
+        if (d->connection != c && d->connection->session == c->session)
+            return true;
+    return false;
+}
+
 static bool is_in_a_group(const struct client *client)
 {
     array_each (sub, client->subscriptions)
@@ -230,6 +242,8 @@ static void check_picture(struct model *m, const struct state *s, const struct c
     else if (is_persistent(c) && (s->stored->line->qos == 0 || sub->line->qos == 0) &&
              !is_healthy(m, s->stored->effect))
         str_copy(kind, sizeof kind, STR("wrong picture: QoS 0, persistent session, failure"));
+    else if (went_to_earlier_connection(s->stored, c))
+        str_copy(kind, sizeof kind, STR("wrong picture: resumed session"));
     else if (is_in_a_group(c->client))
         str_copy(kind, sizeof kind, STR("wrong picture: member of a group"));
     model_report(m, s->at, kind, "%s ends with message %u on %s, and the store with %u",

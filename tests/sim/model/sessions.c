@@ -5,6 +5,39 @@
 /* The nodes count a session's time in whole seconds, and each has its own idea of when it began. */
 #define EXPIRY_SLACK_USEC (2 * USEC_SEC)
 
+#define THROTTLE_COUNT 20
+#define THROTTLE_INTERVAL_USEC (3 * USEC_SEC)
+#define THROTTLE_USEC_MAX (5 * USEC_SEC)
+
+bool may_be_throttled(const struct connection *c)
+{
+    usec_t debt = 0;
+    for (const struct connection *early = c->previous; early; early = early->previous) {
+        debt += THROTTLE_INTERVAL_USEC;
+        usec_t paid = usec_until(early->connect->at + THROTTLE_USEC_MAX, c->connect->at);
+        if (debt > paid + THROTTLE_COUNT * THROTTLE_INTERVAL_USEC)
+            return true;
+    }
+    return false;
+}
+
+usec_t turn_at(const struct connection *c, usec_t sent_at)
+{
+    size_t count = 0; /* of the requests before it */
+    for (size_t end = c->requests.count; count < end;) {
+        size_t middle = (count + end) / 2;
+        if (c->requests.at[middle]->line->at <= sent_at)
+            count = middle + 1;
+        else
+            end = middle;
+    }
+
+    usec_t at = count > 0 ? c->requests.at[count - 1]->all_answered_at : c->accepted_at;
+    if (at == USEC_NEVER)
+        at = usec_add(c->ended_at, !c->session && may_be_throttled(c) ? THROTTLE_USEC_MAX : 0);
+    return usec_max(sent_at, at);
+}
+
 /* The first moment at which a fault or its own silence may have cost the client its connection.
  * LIMITS, "Links that fail": the sessions of a dead node count as disconnected, even if it is only cut off. */
 static usec_t first_doubt(const struct model *m, const struct connection *c)
@@ -30,7 +63,7 @@ struct span end_at_broker(const struct model *m, const struct connection *c)
     if (c->next)
         from = usec_min(from, c->next->connect->at);
 
-    usec_t soon = usec_add(c->ended_at, MODEL_PROMPT_USEC);
+    usec_t soon = usec_add(turn_at(c, c->ended_at), MODEL_PROMPT_USEC);
     if (c->ending != ENDING_VANISHED && is_healthy(m, (struct span){c->ended_at, soon}))
         return (struct span){from, soon};
 
@@ -164,7 +197,7 @@ static void apply_requests(struct subscription *sub, const struct connection *c)
         if (r->line <= sub->line || r->line->kind == HISTORY_PUBLISH ||
             r->line->topic != sub->line->topic || has_same_terms(r->line, sub->line))
             continue;
-        sub->certain.until = usec_min(sub->certain.until, r->line->at);
+        sub->changed_at = usec_min(sub->changed_at, r->line->at);
         if (is_granted(r) && r->line->kind == HISTORY_UNSUBSCRIBE)
             sub->unsubscribed_at = usec_min(sub->unsubscribed_at, r->answered_at);
         if (is_granted(r))
@@ -178,6 +211,7 @@ static void subscription_derive(struct subscription *sub)
     bool is_refused = sub->request->answered_at != USEC_NEVER && !is_granted(sub->request);
     sub->certain = (struct span){USEC_NEVER, s ? s->certain.until : 0};
     sub->possible = (struct span){sub->line->at, s ? s->possible.until : USEC_NEVER};
+    sub->changed_at = USEC_NEVER;
     sub->unsubscribed_at = sub->possible.until;
     if (is_granted(sub->request))
         sub->certain.from = sub->request->answered_at;
@@ -191,10 +225,20 @@ static void subscription_derive(struct subscription *sub)
             break;
         apply_requests(sub, c);
     }
+    sub->certain.until = usec_min(sub->certain.until, sub->changed_at);
+}
+
+static void turns_derive(const struct connection *c)
+{
+    usec_t at = 0;
+    array_each (r, c->requests)
+        at = r->all_answered_at = usec_max(at, r->answered_at);
 }
 
 void sessions_derive(struct model *m)
 {
+    array_each (c, m->connections)
+        turns_derive(c);
     array_each (client, m->clients) {
         sessions_of_client(m, client);
         array_each (sub, client->subscriptions)

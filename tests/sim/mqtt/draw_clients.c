@@ -6,9 +6,12 @@
 #define MQTT3_EXPIRY_SEC (30 * 86400u)
 #define PAYLOAD_BYTES_MIN 8u /* for the number of the message */
 #define WIDTH_MAX 500u
-#define TINY_WIDTH_MAX                                                                             \
-    24u /* with a round trip for each page of one message, more would take too long */
 #define MESSAGES_MAX 2500u /* of a round */
+#define REPETITIONS_MAX 63u
+#define READINGS_MAX 511u
+
+/* With a round trip for each page of one message, more would take too long. */
+#define TINY_WIDTH_MAX 24u
 
 /* What the clients of one round have in common. A round that leaves most features out goes deeper into
  * the others. */
@@ -242,6 +245,44 @@ static void episode_draw(struct drawing *d, struct habits *h)
     }
 }
 
+/* An episode comes again and again, so that it meets each phase of a fault, and the episodes of others. */
+static void routine_draw(struct drawing *d, struct habits *h)
+{
+    size_t first = d->scenario->count;
+    episode_draw(d, h);
+    size_t end = d->scenario->count;
+
+    uint64_t count = draw_scale(d, 8, REPETITIONS_MAX);
+    usec_t period = draw_scale(d, 16 * USEC_MSEC, 16 * USEC_SEC / count);
+    bool roams = draw_percent(d, 50);
+    usec_t lead = usec_min(d->scenario->action[first].at, period * count / 2);
+    for (usec_t shift = 0; count > 0; count--) {
+        for (size_t i = first; i < end; i++) {
+            struct action a = d->scenario->action[i];
+            a.at = usec_until(lead, a.at + shift);
+            a.node = roams ? action_begin(d, h, a.client, a.at).node : a.node;
+            a.count = a.count > 0;
+            if (a.kind != ACTION_STALL)
+                action_add(d, h, a);
+        }
+        shift += rng_between(&d->rng, period / 2, period * 3 / 2);
+    }
+}
+
+/* A sensor publishes at a steady pace, from before the faults until after them. */
+static void sensor_draw(struct drawing *d, struct habits *h)
+{
+    uint32_t client = draw_below(d, d->scenario->settings.client_count);
+    struct action a = action_begin(d, h, client, 0);
+    publish_draw(d, h, &a);
+    a.at = a.expiry_sec = 0;
+    a.width = a.depth = 1;
+    a.size = PAYLOAD_BYTES_MIN;
+    a.count = (uint32_t)draw_scale(d, 64, READINGS_MAX);
+    a.duration = usec_max(d->length, d->faults_until + 3 * USEC_SEC) / a.count;
+    action_add(d, h, a);
+}
+
 /* Without subscribers, the publishes of a round would test little. */
 static void opening_draw(struct drawing *d, struct habits *h, uint32_t client)
 {
@@ -263,8 +304,12 @@ void draw_client_actions(struct drawing *d)
     struct habits h = habits_draw(d);
     for (uint32_t client = 0; client < client_count && d->round == 0; client++)
         opening_draw(d, &h, client);
+    for (uint32_t left = draw_below(d, 3); left > 0; left--)
+        sensor_draw(d, &h);
     for (uint64_t left = draw_scale(d, 4, 63); left > 0; left--)
         episode_draw(d, &h);
+    for (uint32_t left = draw_below(d, 5); left > 0; left--)
+        routine_draw(d, &h);
 
     /* Only a client that returns shows what its session has kept. */
     usec_t end = d->length + USEC_SEC;

@@ -24,18 +24,27 @@ static uint32_t peer_draw(struct drawing *d, uint32_t node)
     return (node + 1 + draw_below(d, count - 1)) % count;
 }
 
+static usec_t duration_draw(struct drawing *d, enum action_kind kind)
+{
+    if (kind == ACTION_RESET_ONE || kind == ACTION_RESET_ALL)
+        return draw_scale(d, 16 * USEC_MSEC, 2 * USEC_SEC);
+    if (kind == ACTION_LOSSY || kind == ACTION_LOSS_ALL)
+        return draw_scale(d, 4 * USEC_SEC, 40 * USEC_SEC);
+    if (draw_percent(d, LONG_PERCENT))
+        return rng_between(&d->rng, 30, 90) * USEC_SEC;
+
+    /* The nodes hardly notice a fault of less than a second. */
+    return draw_scale(d, draw_percent(d, 30) ? 250 * USEC_MSEC : USEC_SEC, FAULT_USEC_MAX);
+}
+
 static void fault_draw(struct drawing *d, struct action a)
 {
     a.at = draw_moment(d);
     a.pick = draw_below(d, UINT32_MAX);
-    a.duration = draw_percent(d, LONG_PERCENT) ? rng_between(&d->rng, 30, 90) * USEC_SEC
-                                               : draw_scale(d, 250 * USEC_MSEC, FAULT_USEC_MAX);
-    if (a.kind == ACTION_RESET_ONE || a.kind == ACTION_RESET_ALL)
-        a.duration = draw_scale(d, 16 * USEC_MSEC, 2 * USEC_SEC);
-    if (a.kind == ACTION_LOSSY || a.kind == ACTION_LOSS_ALL)
-        a.duration = draw_scale(d, 4 * USEC_SEC, 40 * USEC_SEC);
+    a.duration = duration_draw(d, a.kind);
     scenario_add(d->scenario, a);
     d->failing_node = a.node;
+    d->faults_until = usec_max(d->faults_until, a.at + a.duration);
 
     /* The nodes react after a second or some more, and again at the end. */
     draw_mark_hot(d, a.at);

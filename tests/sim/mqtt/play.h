@@ -11,7 +11,7 @@ extern struct play {
     struct history history;
     bool is_verbose; /* print the history and the logs of the nodes as they grow */
     usec_t leapt_usec;
-    usec_t busy_at; /* of the last publish or acknowledgement */
+    usec_t busy_at; /* of the last connect, publish or acknowledgement, or the end of a stall */
     uint32_t connection_count, message_count;
 } play;
 

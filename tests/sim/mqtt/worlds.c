@@ -91,7 +91,7 @@ static void settings_draw(struct drawing *d, struct settings *s)
 static void round_draw(struct drawing *d)
 {
     d->length = rng_between(&d->rng, 2 * USEC_SEC, ROUND_USEC_MAX);
-    d->hot_count = 0;
+    d->hot_count = d->faults_until = 0;
     for (uint32_t left = 1 + draw_below(d, 4); left > 0; left--)
         draw_mark_hot(d, rng_between(&d->rng, USEC_SEC, d->length));
 

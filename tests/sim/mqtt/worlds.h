@@ -50,6 +50,7 @@ struct drawing {
     size_t hot_count;
     uint32_t failing_node; /* the latest; clients seek it */
     usec_t length;         /* of the round */
+    usec_t faults_until;   /* they may outlast it */
 };
 
 static inline bool draw_percent(struct drawing *d, uint32_t percent)

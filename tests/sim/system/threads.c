@@ -2,6 +2,7 @@
  *
  * A thread runs until it waits. Work takes no time, except where sys_preempt takes the processor away. */
 #include <pthread.h>
+#include <setjmp.h>
 #include <sys/mman.h>
 #include <ucontext.h>
 
@@ -13,24 +14,25 @@
 #define STACK_BYTES ((size_t)1 << 20)
 #define GUARD_BYTES ((size_t)64 << 10)
 #define WAKE_USEC_MAX 40
-#define PREEMPTION_BITS 14 /* up to 16 ms, and as often below 128 us as above */
+#define PREEMPTION_BITS 16 /* up to 65 ms, and as often below 256 us as above */
 #define LOCK_RETRY_USEC_MAX (5 * USEC_MSEC)
 
 struct thread {
     struct list link;
     struct sys_process *process;
     struct sys_event resume;
-    ucontext_t context;
+    ucontext_t start;
+    jmp_buf continuation; /* swapcontext would cost a system call for each switch */
     uint8_t *stack;
     struct rng rng;
     void *(*main)(void *arg);
     void *arg;
     const void *waits_for; /* NULL: nothing, or it was woken */
-    bool is_first, has_ended;
+    bool is_first, has_started, has_ended;
 };
 
 static struct thread *current;
-static ucontext_t scheduler;
+static jmp_buf scheduler;
 
 struct sys_process *sys_current(void)
 {
@@ -64,6 +66,24 @@ static void process_end(struct sys_host *host, bool has_power)
     sys_files_close(process, has_power);
 }
 
+/* Returns when the thread waits or ends. */
+static void thread_run(struct thread *t)
+{
+    if (_setjmp(scheduler) != 0)
+        return;
+    if (t->has_started)
+        _longjmp(t->continuation, 1);
+
+    t->has_started = true;
+    must(setcontext(&t->start) == 0);
+}
+
+static void thread_yield(struct thread *t)
+{
+    if (_setjmp(t->continuation) == 0)
+        _longjmp(scheduler, 1);
+}
+
 static void on_resume(struct sys_event *event)
 {
     struct thread *t = container_of(event, struct thread, resume);
@@ -74,7 +94,7 @@ static void on_resume(struct sys_event *event)
     }
 
     current = t;
-    must(swapcontext(&scheduler, &t->context) == 0);
+    thread_run(t);
     current = NULL;
 
     if (t->has_ended && t->is_first)
@@ -89,6 +109,7 @@ static void thread_main(void)
     (void)t->main(t->arg);
     t->has_ended = true;
     sys_wake(t->process, t, /*wakes_all=*/true);
+    thread_yield(t);
 }
 
 static void resume_soon(struct thread *t)
@@ -102,10 +123,9 @@ static void context_init(struct thread *t)
     t->stack = mmap(NULL, STACK_BYTES, PROT_READ | PROT_WRITE,
                     MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_STACK, -1, 0);
     must(t->stack != MAP_FAILED && mprotect(t->stack, GUARD_BYTES, PROT_NONE) == 0);
-    must(getcontext(&t->context) == 0);
-    t->context.uc_stack = (stack_t){.ss_sp = t->stack, .ss_size = STACK_BYTES};
-    t->context.uc_link = &scheduler;
-    makecontext(&t->context, thread_main, 0);
+    must(getcontext(&t->start) == 0);
+    t->start.uc_stack = (stack_t){.ss_sp = t->stack, .ss_size = STACK_BYTES};
+    makecontext(&t->start, thread_main, 0);
 }
 
 static struct thread *thread_new(struct sys_process *process, void *(*main)(void *arg), void *arg)
@@ -160,7 +180,7 @@ bool sys_wait(const void *key, usec_t until)
     int own_errno = errno;
     t->waits_for = key;
     sys_event_set(&t->resume, until);
-    must(swapcontext(&t->context, &scheduler) == 0);
+    thread_yield(t);
     errno = own_errno;
 
     bool was_woken = key != NULL && t->waits_for == NULL;
@@ -220,12 +240,10 @@ SYS_CALL int pthread_detach(pthread_t thread)
     return 0;
 }
 
-#ifndef BILROST_SANITIZED /* a sanitizer asks the C library about the stack of the real thread */
 SYS_CALL pthread_t pthread_self(void)
 {
     return current ? (pthread_t)current : (pthread_t)&scheduler;
 }
-#endif
 
 SYS_CALL int pthread_setname_np(pthread_t thread, const char *name)
 {
