@@ -76,6 +76,10 @@ struct net_stream_limits {
     struct budget *budget;
     bool may_pace;          /* the input of a quiet stream may wait for a tick (net/pace.h) */
     bool queues_handshakes; /* thousands may come at once: TLS gets only a part of each turn */
+    bool writes_in_slices;  /* thousands may have output at once: it may wait for a later turn */
+    /* A peer that closes right behind its last message answers further output with a reset.  Such output
+     * is dropped, and the stream ends only after the input that has arrived. */
+    bool reads_to_end;
     /* An accepted stream is a *stranger* until net_stream_set_budget.  All strangers together may use an
      * eighth of `budget`, which must not be NULL.  Beyond that, the large and old ones end. */
     bool needs_login;

@@ -45,7 +45,7 @@
 #include "broker/publish/room_priv.h"
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/sender_priv.h"
-#include "broker/publish/top_priv.h"
+#include "broker/report/rates_priv.h"
 #include "broker/publish/unsent_priv.h"
 #include "broker/report/failing_priv.h"
 #include "broker/report/failure_priv.h"
@@ -226,7 +226,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_lost_route_init(l);
     broker_trace_init(l);
     broker_targets_init(l);
-    broker_top_init(l);
+    broker_rates_init(l);
     broker_loss_init(l);
     broker_failing_init(l);
     broker_deliver_init(l);
@@ -247,7 +247,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_held_publish_deinit(l);
     broker_lost_route_deinit(l);
     broker_trace_deinit(l);
-    broker_top_deinit(l);
+    broker_rates_deinit(l);
     broker_contact_deinit(l);
     broker_sick_deinit(l);
     broker_settings_update_deinit(l);
@@ -410,6 +410,8 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     struct net_listener_conf net = conf->net;
     net.limits.may_pace = true;
     net.limits.queues_handshakes = true;
+    net.limits.writes_in_slices = true;
+    net.limits.reads_to_end = true;
     net.limits.needs_login = true;
     net.loop = b->conf.loop;
     net.loop_count = b->loop_count;

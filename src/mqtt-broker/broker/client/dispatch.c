@@ -40,7 +40,7 @@
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/room_priv.h"
 #include "broker/publish/share_priv.h"
-#include "broker/publish/top_priv.h"
+#include "broker/report/rates_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/report/trace_priv.h"
 
@@ -579,17 +579,15 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     struct broker_conn *c = arg;
     usec_t began = net_loop_turn_usec(c->loop->net);
     broker_input_end_packet(c);
-    if (broker_input_must_pause(c, n, began))
+    if (broker_input_must_pause(c, str_view(p, n), began))
         return 0;
 
+    struct broker_rates_clock clock = broker_rates_clock_start(c->loop, began);
     size_t unread = net_stream_out_len(s), used = handle_packets(c, p, n, began);
-    if (c->is_open)
+    if (c->is_open) {
         broker_limit_note_answers(c, unread);
-
-    /* The clock advances in steps, so it samples the clients in proportion to their time. */
-    usec_t spent = net_loop_turn_usec(c->loop->net) - began;
-    if (unlikely(spent > 0) && c->is_open)
-        broker_top_add_time(c, spent);
+        broker_rates_clock_stop(c->loop, clock, c->tenant, session_client_id(c->session));
+    }
     return used;
 }
 

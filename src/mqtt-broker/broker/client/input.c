@@ -2,7 +2,7 @@
  *
  * Time: one read can bring thousands of packets, and each of them can have thousands of receivers. So a
  * connection gets a *slice* of some milliseconds, and is then *put off* until a later turn. In a turn that
- * is long already, it is put off before its first packet. Those that have brought only a few bytes and have
+ * is long already, it is put off before its first packet. Those that have brought little input and have
  * had no slice continue first, so an ordinary client does not wait behind all that have too much to do.
  *
  * Memory: a connection is not read while its client does not read the answers, or while there is no memory
@@ -25,6 +25,9 @@
 #define LARGE_PACKET_BYTES ((size_t)32 << 10)
 /* A thousand connections that each bring a full read of pings need no second slice, but a second in all. */
 #define LIGHT_INPUT_BYTES ((size_t)4 << 10)
+/* Some larger packets cost no more than that. */
+#define LIGHT_PACKETS_MAX 8u
+#define LIGHT_PACKETS_BYTES ((size_t)128 << 10)
 #define UNREAD_PAUSE_USEC (100 * USEC_MSEC)
 #define MEMORY_PAUSE_USEC (20 * USEC_MSEC)
 
@@ -37,6 +40,20 @@ static void put_off(struct broker_conn *c, struct buf *queue)
     net_stream_pause(c->stream);
     buf_put(queue, &c->conn_id, sizeof c->conn_id);
     net_timer_set_by(l->net, &l->client.put_off.timer, broker_loop_now(l) + 1);
+}
+
+static bool is_light(struct str input)
+{
+    if (input.n <= LIGHT_INPUT_BYTES || input.n > LIGHT_PACKETS_BYTES)
+        return input.n <= LIGHT_INPUT_BYTES;
+
+    struct codec_mqtt_packet packet;
+    for (unsigned count = 0; codec_mqtt_frame(input, input.n, &packet) == 0; count++) {
+        if (count == LIGHT_PACKETS_MAX)
+            return false;
+        input = str_view(input.p + packet.len, input.n - packet.len);
+    }
+    return true;
 }
 
 void broker_input_yield(struct broker_conn *c)
@@ -102,7 +119,7 @@ bool broker_input_has_unread_answers(struct broker_conn *c)
            bytes >= c->listener->out_bytes_max + UNREAD_BYTES_SHORT;
 }
 
-bool broker_input_must_pause(struct broker_conn *c, size_t input_bytes, usec_t began)
+bool broker_input_must_pause(struct broker_conn *c, struct str input, usec_t began)
 {
     struct broker_loop *l = c->loop;
     if (!c->is_open)
@@ -117,13 +134,14 @@ bool broker_input_must_pause(struct broker_conn *c, size_t input_bytes, usec_t b
     /* The PUBACK of an ordinary client needs ten turns of three nodes. So while others have too much to do,
      * they get only one slice of each turn together. */
     struct broker_put_off *waiting = &l->client.put_off;
-    bool is_heavy = input_bytes > LIGHT_INPUT_BYTES;
-    bool is_in_line = is_heavy && waiting->heavy.n > 0;
-    if (unlikely(began >= NET_LOOP_LONG_TURN_USEC || is_in_line) && !l->is_giving_turns) {
+    bool is_late = began >= NET_LOOP_LONG_TURN_USEC;
+    if (likely(!is_late && waiting->heavy.n == 0) || l->is_giving_turns)
+        return false;
+
+    bool is_heavy = !is_light(input);
+    if (is_late || is_heavy)
         put_off(c, is_heavy ? &waiting->heavy : &waiting->light);
-        return true;
-    }
-    return false;
+    return is_late || is_heavy;
 }
 
 void broker_input_await_packet(struct broker_conn *c, size_t len)

@@ -12,7 +12,7 @@ bool broker_input_has_unread_answers(struct broker_conn *c);
 
 /* Call it before the first packet of a read. began: net_loop_turn_usec. If it returns true, it has paused
  * the stream. */
-bool broker_input_must_pause(struct broker_conn *c, size_t input_bytes, usec_t began);
+bool broker_input_must_pause(struct broker_conn *c, struct str input, usec_t began);
 
 /* Pauses the stream until a later turn, as the connection has used up its slice of this one. */
 void broker_input_yield(struct broker_conn *c);

@@ -18,6 +18,9 @@
 #include "broker/deliver/recheck_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
+#include "broker/report/rates_priv.h"
+
+#define TIMED_RECEIVERS_MIN 16u /* for fewer, reading the clock would cost too much */
 
 /* Messages that a connected client did not get, by reason. */
 struct broker_drops {
@@ -219,7 +222,7 @@ static void expect_copies(struct broker_loop *l, const struct codec_msg *msg, si
     net_loop_expect_output(l->net, usec_until(NET_LOOP_SMALL_ITEM_BYTES, bytes) * count);
 }
 
-void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
+static void deliver_local(struct broker_loop *l, const struct broker_targets *t,
                           const struct codec_msg *msg)
 {
     if (t->local_count == 0 || mark_delivered(l, t->tenant, msg, 0))
@@ -271,6 +274,19 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
 
     if (interned != NULL)
         codec_msg_unref(interned);
+}
+
+/* The publisher of a message with many receivers causes this work, even if it is at another node. */
+void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
+                          const struct codec_msg *msg)
+{
+    bool is_timed = t->local_count >= TIMED_RECEIVERS_MIN && msg->publisher.n > 0;
+    struct broker_rates_clock clock = {0};
+    if (unlikely(is_timed))
+        clock = broker_rates_clock_start(l, net_loop_turn_usec(l->net));
+    deliver_local(l, t, msg);
+    if (unlikely(is_timed))
+        broker_rates_clock_stop(l, clock, t->tenant, msg->publisher);
 }
 
 int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d)

@@ -39,7 +39,7 @@
 #include "broker/publish/reserved_priv.h"
 #include "broker/publish/room_priv.h"
 #include "broker/publish/share_priv.h"
-#include "broker/publish/top_priv.h"
+#include "broker/report/rates_priv.h"
 #include "broker/publish/unsent_priv.h"
 #include "broker/report/failing_priv.h"
 #include "broker/report/failure_priv.h"
@@ -678,7 +678,7 @@ static int publish_admit(struct broker_conn *c, const struct session_publish *in
         return 0;
     }
     publish_begin(c->loop, c->tenant, &msg);
-    broker_top_publish(c, msg.topic);
+    broker_rates_publish(c, msg.topic);
     broker_admission_publish_begin(c);
     if (!broker_rights_admit_publish(c, &msg)) {
         *out_reason = refuse_access(c, &msg, in->token);

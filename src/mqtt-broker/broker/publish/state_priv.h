@@ -21,17 +21,7 @@ struct broker_offline_member {
     usec_t until;
 };
 
-/* The sample of publishes that top.c counts. */
 struct broker_top_state {
-    uint32_t until_sample; /* publishes until the next one of the sample */
-    uint32_t weight;       /* the number of publishes that it stands for */
-    uint32_t step;         /* about every step-th publish is in the sample */
-    uint32_t sample_count; /* publishes counted with this step */
-    uint64_t uncounted;    /* publishes that no sample has counted */
-    uint64_t period_count; /* publishes in this period */
-    struct net_timer timer;
-    struct broker_top_window *window[2]; /* current and previous; NULL: not used yet */
-    struct buf text;                     /* scratch space for a topic prefix */
     struct {
         usec_t at, total;
     } busy[2]; /* two earlier readings of net_busy_usec, the older one first */
@@ -83,6 +73,7 @@ struct broker_publish_loop {
         unmatched; /* messages that wait for pending subscriptions, or for a turn (order.c) */
     struct net_timer unmatched_timer;
     usec_t retry_until;    /* while that timer runs: the net_loop_turn_usec at which it stops */
+    bool has_next_turn;    /* in that time, a client has let others go first */
     uint64_t asking_count; /* publishers that ask for room (backpressure.c) */
     struct broker_askers { /* the publishers that have asked in this period and the one before */
         uint64_t period, count, previous_count;

@@ -1,187 +1,18 @@
-/* Rates of clients, topics and listeners, and subscribers that are behind.
- *
- * Each loop counts for itself in two windows, the current one and the one before. A table keeps the
- * names with the most messages (the space-saving algorithm of Metwally, Agrawal and El Abbadi): a
- * new name takes the place of the one with the lowest count and begins with that count, which is
- * noted as its possible error. The rates leave out the error, so they are never too high.
- *
- * The sample becomes thinner after each hundred publishes of a period, so that it follows a burst at
- * once. The next period begins with what the last one needed.
- *
- * 1. A publish costs one subtraction and comparison, unless it is in the sample.
+/* Answers broker/top.h: collects the rates of all loops, and the clients that are behind, slowed or large.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/publish/top_priv.h"
+#include "broker/top.h"
 
-#include "base/hash.h"
 #include "base/mem.h"
 #include "broker/admit/ranking_priv.h"
 #include "broker/core/visit_priv.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/publish/slowed_priv.h"
+#include "broker/report/rates_priv.h"
 #include "net/busy.h"
 
-#define WINDOW_USEC (10 * USEC_SEC)
-#define PERIOD_USEC (100 * USEC_MSEC) /* the sample is adapted to the load this often */
-#define PERIOD_SAMPLES 100u           /* publishes counted in a period, about */
-#define STEP_MAX (1u << 16)
-#define ENTRIES 128u
-#define SAMPLED_KINDS BROKER_TOP_SLOWED
-#define TEXT_MAX 104u
 #define LIST_BYTES_MAX (256u << 10) /* of the names in one list */
 #define VISITS_MAX 4096u            /* subscribers behind that one request looks at on each loop */
-
-struct entry {
-    uint64_t hash, count, error;
-    const struct broker_tenant *tenant;
-    uint8_t len;
-    char text[TEXT_MAX];
-};
-
-struct broker_top_window {
-    usec_t began; /* 0: not in use */
-    uint64_t published;
-    uint64_t sent; /* messages that the loop had sent when the window began */
-    uint32_t used[SAMPLED_KINDS];
-    struct entry entry[SAMPLED_KINDS][ENTRIES];
-};
-
-/* ---- counting ---- */
-
-static uint64_t sent_total(const struct broker_loop *l)
-{
-    uint64_t n = 0;
-    const struct broker_tenant *t;
-    for (size_t i = 0; (t = broker_tenant_at(l->broker, i)) != NULL; i++)
-        for (int q = 0; q < 3; q++)
-            n += atomic_load_explicit(&t->loop[l->index].metrics.count[METRIC_EGRESS_QOS0 + q],
-                                      memory_order_relaxed);
-    return n;
-}
-
-static void window_begin(struct broker_loop *l, struct broker_top_window *w, usec_t now)
-{
-    memset(w->used, 0, sizeof w->used);
-    w->published = 0;
-    w->sent = sent_total(l);
-    w->began = now;
-}
-
-/* Returns the current window, and begins a new one first if its time is over. */
-static struct broker_top_window *window_rotate(struct broker_loop *l)
-{
-    struct broker_top_window **w = l->publish.top.window;
-    usec_t now = broker_loop_now(l);
-    for (int i = 0; i < 2; i++)
-        if (!w[i])
-            w[i] = mem_new(sizeof *w[i]);
-    usec_t age = w[0]->began ? usec_until(w[0]->began, now) : USEC_NEVER;
-    if (age < WINDOW_USEC)
-        return w[0];
-    struct broker_top_window *old = w[1];
-    w[1] = w[0];
-    w[0] = old;
-    if (age >= 2 * WINDOW_USEC)
-        w[1]->began = 0;
-    window_begin(l, w[0], now);
-    return w[0];
-}
-
-/* Finds the entry of a name. In a full table, a new name replaces the one with the lowest count and
- * inherits that count as its error. */
-static struct entry *entry_ensure(struct broker_top_window *w, enum broker_top_kind kind,
-                                  const struct broker_tenant *tenant, struct str name)
-{
-    uint64_t hash = hash_str(name, tenant->index);
-    struct entry *all = w->entry[kind], *least = &all[0];
-    for (uint32_t i = 0; i < w->used[kind]; i++) {
-        if (all[i].hash == hash)
-            return &all[i];
-        if (all[i].count < least->count)
-            least = &all[i];
-    }
-    uint64_t error = 0;
-    if (w->used[kind] < ENTRIES)
-        least = &all[w->used[kind]++];
-    else
-        error = least->count;
-    *least = (struct entry){.hash = hash, .count = error, .error = error, .tenant = tenant};
-    least->len = (uint8_t)(name.n < TEXT_MAX ? name.n : TEXT_MAX);
-    memcpy(least->text, name.p, least->len);
-    if (name.n > TEXT_MAX)
-        memcpy(least->text + TEXT_MAX - 3, "...", 3);
-    return least;
-}
-
-/* The first two levels, as a filter. */
-static struct str prefix_of(struct broker_loop *l, struct str topic)
-{
-    struct str rest = topic, level;
-    (void)codec_topic_next(&rest, &level);
-    if (!rest.p || !codec_topic_next(&rest, &level) || !rest.p)
-        return topic;
-    l->publish.top.text.n = 0;
-    buf_put(&l->publish.top.text, topic.p, (size_t)(rest.p - topic.p));
-    buf_put_u8(&l->publish.top.text, '#');
-    return buf_str(&l->publish.top.text);
-}
-
-/* Chooses the next publish for the sample. A random distance avoids that always the same one of
- * several clients is chosen. */
-static void choose_next_sample(struct broker_loop *l)
-{
-    struct broker_top_state *s = &l->publish.top;
-    s->until_sample =
-        s->step > 1 ? (uint32_t)rng_between(net_loop_rng(l->net), 1, 2 * s->step - 1) : 1;
-    s->weight = s->until_sample;
-}
-
-/* Adapts the sample to the publishes of the last period. */
-static void on_period(void *arg, usec_t now)
-{
-    struct broker_loop *l = arg;
-    struct broker_top_state *s = &l->publish.top;
-    uint64_t passed = s->weight - s->until_sample;
-    s->period_count += passed;
-    s->uncounted += passed;
-    if (s->period_count > 0)
-        net_timer_set(l->net, &s->timer, usec_add(now, PERIOD_USEC));
-    s->step = (uint32_t)(s->period_count / PERIOD_SAMPLES) + 1;
-    s->period_count = s->sample_count = 0;
-    choose_next_sample(l);
-}
-
-/* Counts a sampled publish for its client, topic prefix and listener, weighted by the publishes
- * that it stands for. */
-void broker_top_add(const struct broker_conn *c, struct str topic)
-{
-    struct broker_loop *l = c->loop;
-    struct broker_top_state *s = &l->publish.top;
-    struct broker_top_window *w = window_rotate(l);
-    uint64_t n = s->weight + s->uncounted;
-    s->period_count += s->weight;
-    s->uncounted = 0;
-    w->published += n;
-    entry_ensure(w, BROKER_TOP_CLIENTS, c->tenant, session_client_id(c->session))->count += n;
-    entry_ensure(w, BROKER_TOP_TOPICS, c->tenant, prefix_of(l, topic))->count += n;
-    entry_ensure(w, BROKER_TOP_LISTENERS, c->tenant, str_of(c->listener->name))->count += n;
-    if (++s->sample_count == PERIOD_SAMPLES &&
-        s->step < STEP_MAX) { /* a burst must not cost more */
-        s->step *= 2;
-        s->sample_count = 0;
-    }
-    if (!net_timer_is_set(&s->timer))
-        net_timer_set(l->net, &s->timer, usec_add(broker_loop_now(l), PERIOD_USEC));
-    choose_next_sample(l);
-}
-
-void broker_top_add_time(const struct broker_conn *c, usec_t spent)
-{
-    struct broker_top_window *w = window_rotate(c->loop);
-    entry_ensure(w, BROKER_TOP_BUSY, c->tenant, session_client_id(c->session))->count += spent;
-}
-
-/* ---- requests ---- */
 
 struct top_request {
     struct broker_visit visit;
@@ -198,10 +29,10 @@ struct top_request {
     void *arg;
 };
 
-static void row_add(struct top_request *req, enum broker_top_kind kind, const struct entry *e,
-                    double span)
+static void row_add(struct top_request *req, enum broker_top_kind kind,
+                    const struct broker_rates_entry *e, double span)
 {
-    struct str name = str_view(e->text, e->len);
+    struct str name = e->whole.view.n > 0 ? e->whole.view : str_view(e->text, e->len);
     double per_sec = (double)(e->count - e->error) / span;
     if (kind == BROKER_TOP_BUSY)
         per_sec *= 100.0 / (double)USEC_SEC;
@@ -221,17 +52,17 @@ static void row_add(struct top_request *req, enum broker_top_kind kind, const st
 
 static void rates_add(struct top_request *req, struct broker_loop *l)
 {
-    struct broker_top_window *const *w = l->publish.top.window;
+    struct broker_rates_window *const *w = l->report.rates.window;
     usec_t began = w[1]->began ? w[1]->began : w[0]->began;
     double span = (double)usec_max(usec_until(began, broker_loop_now(l)), USEC_SEC) / 1e6;
     uint64_t sent = w[1]->began ? w[1]->sent : w[0]->sent;
-    req->top.sent_per_sec += (double)(sent_total(l) - sent) / span;
+    req->top.sent_per_sec += (double)(broker_rates_sent_total(l) - sent) / span;
     for (int i = 0; i < 2; i++) {
         if (!w[i]->began)
             continue;
         req->top.published_per_sec += (double)w[i]->published / span;
         int first_kind = req->count_max > 0 ? 0 : BROKER_TOP_BUSY;
-        for (int kind = first_kind; kind < SAMPLED_KINDS; kind++)
+        for (int kind = first_kind; kind < BROKER_RATES_KINDS; kind++)
             for (uint32_t e = 0; e < w[i]->used[kind]; e++)
                 row_add(req, (enum broker_top_kind)kind, &w[i]->entry[kind][e], span);
     }
@@ -383,7 +214,8 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
     if (req->count_max > 0 && !broker_ranking_step(&req->by_memory, l))
         return false;
 
-    (void)window_rotate(l); /* on a loop without publishers, only the regular requests do this */
+    (void)broker_rates_rotate(
+        l); /* on a loop without publishers, only the regular requests do this */
     rates_add(req, l);
     broker_backlog_visit(l, VISITS_MAX, slow_add, req);
     broker_slowed_visit(l, &req->top, slowed_add);
@@ -401,18 +233,4 @@ void broker_top_get(struct broker *b, size_t count_max, broker_top_cb *cb, void 
     req->visit.on_loop = collect_on_loop;
     req->visit.end = request_end;
     broker_visit_begin(b, &req->visit);
-}
-
-void broker_top_init(struct broker_loop *l)
-{
-    net_timer_init(&l->publish.top.timer, on_period, l);
-    l->publish.top.step = l->publish.top.until_sample = l->publish.top.weight = 1;
-}
-
-void broker_top_deinit(struct broker_loop *l)
-{
-    net_timer_del(l->net, &l->publish.top.timer);
-    buf_deinit(&l->publish.top.text);
-    mem_free(l->publish.top.window[0]);
-    mem_free(l->publish.top.window[1]);
 }
