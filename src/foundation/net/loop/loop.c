@@ -119,6 +119,7 @@ int net_loop_new(const struct net_loop_conf *conf, struct net_loop **out_loop)
     list_init(&l->deferred);
     list_init(&l->flush);
     list_init(&l->bulk_queue);
+    list_init(&l->write_queue);
     list_init(&l->later);
     list_init(&l->unowned);
     list_init(&l->closing);
@@ -458,7 +459,7 @@ static bool sleep_prepare(struct net_loop *l, usec_t sleep_usec_max)
     usec_t handshakes_at = net_handshakes_due_at(&l->handshakes);
     if (sleep_usec_max == 0 || l->has_message || !list_empty(&l->deferred) ||
         !list_empty(&l->later) || !list_empty(&l->flush) || !list_empty(&l->bulk_queue) ||
-        handshakes_at <= l->now)
+        !list_empty(&l->write_queue) || handshakes_at <= l->now)
         return false;
     usec_t at = usec_min(timers_wake_at(l), usec_min(handshakes_at, l->pace.batch_at));
     if (sleep_usec_max != USEC_NEVER || l->batch_first) {

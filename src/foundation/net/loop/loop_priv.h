@@ -82,12 +82,13 @@ struct net_loop {
     struct list deferred;
     struct net_pace pace;
 
-    struct list flush;      /* streams with output (net_stream.flush) */
-    struct list later;      /* streams with pending callbacks (net_stream.later) */
-    struct list unowned;    /* streams without an owner (net_stream.flush) */
-    struct list closing;    /* streams that write their last bytes (net_stream_extra.closing) */
-    struct list bulk_queue; /* streams that wait for a slice (net_stream_block.bulk) */
-    size_t bulk_bytes;      /* written in the current slice (stream_bulk.c) */
+    struct list flush;       /* streams with output (net_stream.flush) */
+    struct list later;       /* streams with pending callbacks (net_stream.later) */
+    struct list unowned;     /* streams without an owner (net_stream.flush) */
+    struct list closing;     /* streams that write their last bytes (net_stream_extra.closing) */
+    struct list bulk_queue;  /* streams that wait for a slice (net_stream_block.bulk) */
+    size_t bulk_bytes;       /* written in the current slice (stream_bulk.c) */
+    struct list write_queue; /* the same for streams without blobs (stream_flush.c) */
     struct net_handshakes handshakes;
     struct net_strangers strangers;
     struct net_stream_block *block_pool; /* unused blocks */

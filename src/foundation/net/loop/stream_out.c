@@ -1,4 +1,4 @@
-/* The output of a stream: appended during the turn, written once at its end.
+/* The output of a stream: appended during the turn, written once at its end (stream_flush.c).
  * SPDX-License-Identifier: Apache-2.0
  *
  * Invariants:
@@ -37,7 +37,6 @@ struct net_stream_block *net_stream_block_new(struct net_loop *l)
 
 static void block_destroy(struct net_stream_block *b)
 {
-    list_del(&b->bulk);
     rope_deinit(&b->rope);
     mem_free(b);
 }
@@ -48,6 +47,7 @@ void net_stream_block_free(struct net_loop *l, struct net_stream_block *b)
     if (!b)
         return;
 
+    list_del(&b->bulk);
     bool is_reusable = b->rope.buf.cap <= POOL_BYTES_MAX && b->rope.splice == NULL;
     if (!is_reusable || l->block_pool_count >= POOL_COUNT_MAX) {
         block_destroy(b);
@@ -344,6 +344,12 @@ void net_stream_output_changed(struct net_stream *s)
     net_stream_update_events(s);
 }
 
+static bool has_input_left(const struct net_stream *s)
+{
+    return s->stage == NET_STREAM_OPEN && s->limits && s->limits->reads_to_end &&
+           (net_stream_has_pending(s) || net_stream_has_unread(s));
+}
+
 void net_stream_write_now(struct net_stream *s, size_t bytes_max)
 {
     if (s->ws) {
@@ -360,9 +366,16 @@ void net_stream_write_now(struct net_stream *s, size_t bytes_max)
     uint64_t before = s->written_total;
     while (net_stream_can_write(s) && s->written_total - before < bytes_max) {
         size_t n = write_len(s);
-        ssize_t r = has_blobs(s) ? net_bulk_send(s, &n) : write_once(s, n);
+        ssize_t r = -EPIPE;
+        if (likely(!s->is_unwritable))
+            r = has_blobs(s) ? net_bulk_send(s, &n) : write_once(s, n);
         if (r == -EAGAIN || r == -EWOULDBLOCK) {
             s->is_blocked = true;
+            break;
+        }
+        if (r < 0 && has_input_left(s)) {
+            s->is_unwritable = true;
+            rope_consume(&s->out->rope, net_stream_out_len(s));
             break;
         }
         if (r < 0) {
@@ -405,23 +418,11 @@ void net_stream_write(struct net_stream *s)
         net_stream_write_now(s, SIZE_MAX);
 }
 
-/* At the end of a turn: writes the streams that have new output. A blocked stream is written when
- * its socket becomes writable. */
-void net_loop_flush(struct net_loop *l)
+void net_stream_hold_output(struct net_stream *s)
 {
-    net_bulk_begin_slice(l);
-    list_pop_each (s, &l->flush, struct net_stream, flush) {
-        if (net_stream_out_len(s) > 0) /* an owner takes the buffer also if it has no answer yet */
-            s->output_at = l->now;
-        if (s->is_blocked) {
-            /* Otherwise megabytes of tiny messages would get their frames in one later turn. */
-            if (s->ws && s->out)
-                ws_frame_output(s);
-            check_high_water(s);
-            net_stream_update_charge(s);
-        } else {
-            net_stream_write(s);
-        }
-    }
-    net_bulk_run_queue(l);
+    /* Otherwise megabytes of tiny messages would get their frames in one later turn. */
+    if (s->ws && s->out)
+        ws_frame_output(s);
+    check_high_water(s);
+    net_stream_update_charge(s);
 }

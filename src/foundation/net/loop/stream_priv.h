@@ -40,8 +40,8 @@ struct net_stream_block {
     struct rope rope; /* input uses only its buf */
     size_t framed;    /* bytes of buf that are in WebSocket frames and passed to ops->on_output */
     struct net_stream_block *next;
-    struct list bulk;          /* link in loop->bulk_queue */
-    struct net_stream *stream; /* valid while the block is in that queue */
+    struct list bulk;          /* link in loop->bulk_queue or loop->write_queue */
+    struct net_stream *stream; /* valid while the block is in such a queue */
 };
 
 /* State that only some streams need, or only for a short time. */
@@ -110,6 +110,7 @@ struct net_stream {
     bool is_uncounted : 1;     /* the listener no longer counts this stream */
     bool is_quiet : 1;         /* its input may wait for a tick (net/pace.h) */
     bool has_unsent_limit : 1; /* the socket has TCP_NOTSENT_LOWAT */
+    bool is_unwritable : 1;    /* a write has failed, but input is left (reads_to_end) */
 };
 
 /* stream.c */
@@ -177,6 +178,7 @@ void net_stream_write(struct net_stream *s);
 /* Writes while net_stream_can_write, but begins no further write after bytes_max bytes. */
 void net_stream_write_now(struct net_stream *s, size_t bytes_max);
 /* Tells whether there is output that neither a full socket nor the write rate holds back. */
+void net_stream_hold_output(struct net_stream *s); /* in place of a write at the end of a turn */
 bool net_stream_can_write(const struct net_stream *s);
 /* Updates the high water mark, the charge and the watched events. */
 void net_stream_output_changed(struct net_stream *s);

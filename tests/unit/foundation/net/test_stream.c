@@ -405,6 +405,51 @@ START_TEST(a_broadcast_lets_other_output_pass)
 }
 END_TEST
 
+/* Each write counts for the turn as that of a megabyte would. */
+static void on_slow_transfer(void *arg, size_t read, size_t written)
+{
+    (void)arg, (void)read;
+    if (written > 0)
+        net_loop_expect_output(pair_loop, 1 << 20);
+}
+
+START_TEST(output_for_many_clients_takes_several_turns)
+{
+    enum { COUNT = 200, LINK = COUNT - 1 };
+    static struct pair_end end[COUNT];
+    static const struct net_stream_limits of_clients = {.writes_in_slices = true};
+    struct net_stream_ops ops = pair_ops;
+    ops.on_transfer = on_slow_transfer;
+    int peer[COUNT];
+    struct net_loop *l = pair_loop = loop_new(0, NULL);
+    for (size_t i = 0; i < COUNT; i++) {
+        int fd[2];
+        ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, fd), 0);
+        struct net_stream_conf conf = {&ops, &end[i], .limits = i == LINK ? NULL : &of_clients};
+        ck_assert_int_eq(net_stream_adopt(l, fd[0], &conf, &end[i].s), 0);
+        peer[i] = fd[1];
+        turn_until(l, end[i].is_open);
+    }
+
+    for (size_t i = 0; i < COUNT; i++)
+        buf_put_u8(net_stream_out(end[i].s), 'a');
+    net_loop_turn(l, 0);
+    ck_assert_uint_eq(net_stream_written_total(end[LINK].s), 1);
+    ck_assert_uint_eq(net_stream_written_total(end[LINK - 2].s), 0);
+
+    net_stream_abort(end[LINK - 1].s); /* while it waits */
+    buf_put_u8(net_stream_out(end[LINK - 2].s), 'b');
+    turn_until(l, count_unwritten(end, LINK - 1) == 0);
+    ck_assert_uint_eq(net_stream_written_total(end[LINK - 2].s), 2);
+
+    for (size_t i = 0; i < COUNT; i++) {
+        close(peer[i]);
+        turn_until(l, end[i].is_closed);
+    }
+    net_loop_free(l);
+}
+END_TEST
+
 Suite *stream_suite(void)
 {
     Suite *s = suite_create("stream");
@@ -426,6 +471,7 @@ Suite *stream_suite(void)
     tcase_add_test(t, full_listener_refuses);
     tcase_add_test(t, unix_socket);
     tcase_add_test(t, a_broadcast_lets_other_output_pass);
+    tcase_add_test(t, output_for_many_clients_takes_several_turns);
     suite_add_tcase(s, t);
     return s;
 }
