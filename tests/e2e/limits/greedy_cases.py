@@ -171,7 +171,7 @@ def test_pictures_on_their_way_to_other_nodes_count(w):
             sender.join()
 
 
-def test_small_input_passes_connections_with_much_to_do(w):
+def assert_passes_connections_with_much_to_do(w, payload):
     n = w.node()
     n.edit("workers = %d;" % w.args.workers, "workers = 1;")
     n.start()
@@ -183,11 +183,68 @@ def test_small_input_passes_connections_with_much_to_do(w):
     for pinger in pingers:
         pinger.s.sendall(b"\xc0\0" * 7500)
         pinger.publish("done", "pinger")
-    device.publish("done", "device")
+    device.publish("done", payload)
     n.process.send_signal(signal.SIGCONT)
 
     order = [watcher.message()[1] for _ in range(len(pingers) + 1)]
     assert order[-1] == "pinger"
+
+
+def test_small_input_passes_connections_with_much_to_do(w):
+    assert_passes_connections_with_much_to_do(w, "device")
+
+
+def test_one_report_passes_connections_with_much_to_do(w):
+    assert_passes_connections_with_much_to_do(w, "report" * 2000)
+
+
+@slow("delivers five million messages")
+def test_retained_message_passes_bursts_for_a_crowd(w):
+    """Only the first publishers get more than a message or two in before the turn is over."""
+    n = w.node()
+    n.edit("workers = %d;" % w.args.workers, "workers = 1;")
+    n.start()
+    crowd = [connected_to(n.port) for _ in range(2500)]
+    for c in crowd:
+        c.subscribe(("news/#", 0))
+    watcher, device = connected_to(n.port), connected_to(n.port)
+    watcher.subscribe(("news/#", 0), ("state", 0))
+    publishers = [connected_to(n.port) for _ in range(20)]
+
+    pause([n])
+    for number, publisher in enumerate(publishers):
+        for _ in range(100):
+            publisher.publish("news/%d" % number, "x", 1, retain=True, wait=False)
+    device.publish("state", "on", 1, retain=True, wait=False)
+    n.process.send_signal(signal.SIGCONT)
+
+    topics = [watcher.message()[0] for _ in range(2001)]
+    passed = collections.Counter(topics[:topics.index("state")])
+    assert sum(count > 2 for count in passed.values()) < 10, passed
+
+
+def test_last_packets_count_although_a_delivery_fails(w):
+    """The device has closed, while its packets wait behind those of others. Its feed then meets a reset."""
+    n = w.node()
+    n.edit("workers = %d;" % w.args.workers, "workers = 1;")
+    n.start()
+    watcher, device = connected_to(n.port), connected_to(n.port, will=("done", "will"))
+    watcher.subscribe(("done", 0))
+    device.subscribe(("feed", 0))
+    uploaders = [connected_to(n.port) for _ in range(300)]
+
+    pause([n])
+    for uploader in uploaders:
+        uploader.publish("feed", "tick")
+        uploader.s.sendall(b"\xc0\0" * 7500)
+    device.s.sendall(b"\xc0\0" * 3000)
+    device.publish("done", "report")
+    device.s.sendall(b"\xe0\0")
+    device.drop()
+    n.process.send_signal(signal.SIGCONT)
+
+    assert watcher.message() == ("done", "report")
+    watcher.nothing()
 
 
 def test_unread_answers_are_bounded_without_any_limit(w):
@@ -227,6 +284,27 @@ def test_top_lists_few_clients_with_long_identifiers(w):
     listed = [row["clientId"] for row in api_get(n.api, "/top?limit=100")["largest"]]
     assert len(listed) == 5 and set(listed) < set(names), len(listed)
     clients[0].nothing()
+
+
+def test_top_names_the_publisher_whose_messages_cause_the_work(w):
+    """A retained message is delivered after its packet was read. A ban needs the whole identifier."""
+    n, _ = metrics_node(w, "")
+    name = "gateway-".ljust(5000, "x")
+    gateway, crowd = connected_to(n.port, cid=name), [connected_to(n.port) for _ in range(500)]
+    for c in crowd:
+        c.subscribe(("news", 0))
+
+    def publish_and_look():
+        for _ in range(100):
+            gateway.publish("news", "x", 1, retain=True, wait=False)
+        for _ in range(100):
+            gateway.expect(PUBACK)
+        top = api_get(n.api, "/top")
+        busiest = top["busiest"][:1]
+        assert [row["clientId"] for row in busiest] == [top["clients"][0]["clientId"]] == [name]
+        assert busiest[0]["loopPercent"] >= 2, busiest[0]["loopPercent"]
+
+    retry(publish_and_look)
 
 
 def test_default_memory_max_stays_below_the_limit_of_the_address_space(w):

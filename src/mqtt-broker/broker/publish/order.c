@@ -159,12 +159,19 @@ static bool check_ready(struct broker_waiting *w)
     return false;
 }
 
-/* Delivers the messages of a client in order, up to the first one that still has to wait. */
+/* Delivers the messages of a client in order, up to the first one that still has to wait. Among clients
+ * that have waited, each delivers one in turn, so a device does not wait for the bursts of others. */
 static void deliver_ready(struct broker_conn *c)
 {
-    while (!list_empty(&c->publish.queues->ordered)) {
+    bool takes_turns = c->loop->publish.retry_until != 0;
+    for (size_t count = 0; !list_empty(&c->publish.queues->ordered); count++) {
         struct broker_waiting *w =
             container_of(c->publish.queues->ordered.next, struct broker_waiting, link);
+        if (takes_turns && count > 0 && w->is_ready) {
+            schedule_retry(w);
+            c->loop->publish.has_next_turn = true;
+            break;
+        }
         if (!check_ready(w))
             break;
         list_del(&w->link);
@@ -268,22 +275,29 @@ static void retry_first(struct broker_loop *l)
     try_deliver(container_of(first, struct broker_waiting, ordered.unmatched));
 }
 
-/* The messages get a time of their own, so that they advance on a loop that is always busy. One that
- * still has to wait goes to the end of the list, behind those that have had no turn. */
-static void on_retry_timer(void *arg, usec_t now)
+/* A message that still has to wait goes to the end of the list, behind those that have had no turn. */
+static void retry_each(struct broker_loop *l)
 {
-    struct broker_loop *l = arg;
     struct list *unmatched = &l->publish.unmatched, end;
     list_init(&end);
     list_push_back(unmatched, &end);
-
-    l->publish.retry_until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
     while (unmatched->next != &end && has_time(l))
         retry_first(l);
+    list_del(&end);
+}
+
+/* The messages get a time of their own, so that they advance on a loop that is always busy. */
+static void on_retry_timer(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    l->publish.retry_until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
+    do {
+        l->publish.has_next_turn = false;
+        retry_each(l);
+    } while (l->publish.has_next_turn && has_time(l));
     l->publish.retry_until = 0;
 
-    list_del(&end);
-    if (!list_empty(unmatched))
+    if (!list_empty(&l->publish.unmatched))
         net_timer_set_by(l->net, &l->publish.unmatched_timer, now + CHECK_USEC);
 }
 
