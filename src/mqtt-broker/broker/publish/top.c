@@ -52,7 +52,7 @@ static void row_add(struct top_request *req, enum broker_top_kind kind,
 
 static void rates_add(struct top_request *req, struct broker_loop *l)
 {
-    struct broker_rates_window *const *w = l->report.rates.window;
+    struct broker_rates_window *const *w = broker_rates_windows(l);
     usec_t began = w[1]->began ? w[1]->began : w[0]->began;
     double span = (double)usec_max(usec_until(began, broker_loop_now(l)), USEC_SEC) / 1e6;
     uint64_t sent = w[1]->began ? w[1]->sent : w[0]->sent;
@@ -214,8 +214,6 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
     if (req->count_max > 0 && !broker_ranking_step(&req->by_memory, l))
         return false;
 
-    (void)broker_rates_rotate(
-        l); /* on a loop without publishers, only the regular requests do this */
     rates_add(req, l);
     broker_backlog_visit(l, VISITS_MAX, slow_add, req);
     broker_slowed_visit(l, &req->top, slowed_add);

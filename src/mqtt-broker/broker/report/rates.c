@@ -50,7 +50,8 @@ static void window_begin(struct broker_loop *l, struct broker_rates_window *w, u
     w->began = now;
 }
 
-struct broker_rates_window *broker_rates_rotate(struct broker_loop *l)
+/* Returns the current window, and begins a new one first if its time is over. */
+static struct broker_rates_window *window_rotate(struct broker_loop *l)
 {
     struct broker_rates_window **w = l->report.rates.window;
     usec_t now = broker_loop_now(l);
@@ -67,6 +68,12 @@ struct broker_rates_window *broker_rates_rotate(struct broker_loop *l)
         w[1]->began = 0;
     window_begin(l, w[0], now);
     return w[0];
+}
+
+struct broker_rates_window *const *broker_rates_windows(struct broker_loop *l)
+{
+    (void)window_rotate(l); /* on a loop without publishers, nothing else does this */
+    return l->report.rates.window;
 }
 
 static struct broker_rates_entry *with_whole_name(struct broker_rates_window *w,
@@ -143,7 +150,7 @@ static void on_period(void *arg, usec_t now)
     uint64_t passed = s->weight - s->until_sample;
     s->period_count += passed;
     if (passed > 0) /* the next sample may be of another client, and much later */
-        broker_rates_rotate(l)->published += passed;
+        window_rotate(l)->published += passed;
     if (s->period_count > 0)
         net_timer_set(l->net, &s->timer, usec_add(now, PERIOD_USEC));
     s->step = (uint32_t)(s->period_count / PERIOD_SAMPLES) + 1;
@@ -157,7 +164,7 @@ void broker_rates_add(const struct broker_conn *c, struct str topic)
 {
     struct broker_loop *l = c->loop;
     struct broker_rates *s = &l->report.rates;
-    struct broker_rates_window *w = broker_rates_rotate(l);
+    struct broker_rates_window *w = window_rotate(l);
     uint64_t n = s->weight;
     s->period_count += s->weight;
     w->published += n;
@@ -178,7 +185,7 @@ void broker_rates_add_time(struct broker_loop *l, const struct broker_tenant *te
                            struct str client_id, usec_t spent)
 {
     l->report.rates.counted_usec += spent;
-    entry_ensure(broker_rates_rotate(l), BROKER_TOP_BUSY, tenant, client_id)->count += spent;
+    entry_ensure(window_rotate(l), BROKER_TOP_BUSY, tenant, client_id)->count += spent;
 }
 
 void broker_rates_init(struct broker_loop *l)

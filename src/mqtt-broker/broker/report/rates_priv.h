@@ -27,8 +27,8 @@ struct broker_rates_window {
     struct broker_rates_entry entry[BROKER_RATES_KINDS][BROKER_RATES_ENTRIES];
 };
 
-/* Returns the current window, and begins a new one first if its time is over. */
-struct broker_rates_window *broker_rates_rotate(struct broker_loop *l);
+/* Returns two windows: the current one, and the one before. */
+struct broker_rates_window *const *broker_rates_windows(struct broker_loop *l);
 
 /* The messages that this loop has sent to clients. */
 uint64_t broker_rates_sent_total(const struct broker_loop *l);
