@@ -3,9 +3,11 @@
  * Invariant: there is no free slot between the home slot of an item and its actual slot. */
 #include "base/map.h"
 
+#include "base/hash.h"
 #include "base/mem.h"
 
 #define MAP_MIN 8
+#define STAGGERED_CAP_MIN 32u
 #define PREFETCH_AHEAD 16        /* how many slots ahead items are prefetched */
 #define MOVE_MARK ((uintptr_t)1) /* the lowest bit of an item pointer */
 
@@ -62,6 +64,16 @@ void map_put(struct map *m, uint64_t hash, void *item)
         resize(m, m->cap ? m->cap * 2 : MAP_MIN);
     insert_slot(m, hash, item);
     m->count++;
+}
+
+void map_put_staggered(struct map *m, uint64_t hash, void *item)
+{
+    if (m->cap >= STAGGERED_CAP_MIN) {
+        size_t lead = hash_u64((uintptr_t)m) & (m->cap / 4 - 1);
+        if ((m->count + 1 + lead) * 4 > m->cap * 3)
+            resize(m, m->cap * 2);
+    }
+    map_put(m, hash, item);
 }
 
 bool map_del(struct map *m, uint64_t hash, const void *item)

@@ -37,6 +37,10 @@ static inline void map_prefetch(const struct map *m, uint64_t hash)
 /* Inserts an item whose key is not in the table. */
 void map_put(struct map *m, uint64_t hash, void *item);
 
+/* The same for one of thousands of tables that get the same items.  Each of them grows at another count,
+ * so that no single item makes them all grow.  The order of map_next then differs between processes. */
+void map_put_staggered(struct map *m, uint64_t hash, void *item);
+
 /* Removes exactly this item; false when it is not in the table. */
 bool map_del(struct map *m, uint64_t hash, const void *item);
 

@@ -79,7 +79,7 @@ static struct exchange *exchange_new(struct inbox_live *l, const struct inbox_se
         p = mem_new(sizeof *p);
         p->id = seen->publisher;
         list_init(&p->exchanges);
-        map_put(&d->publishers, hash_u64(p->id), p);
+        map_put_staggered(&d->publishers, hash_u64(p->id), p); /* a will may reach many queues */
     }
     uint64_t floor = seen->floor < seen->exchange ? seen->floor : seen->exchange;
     p->floor = floor > p->floor ? floor : p->floor;

@@ -106,6 +106,28 @@ static bool is_odd_node(void *arg, const struct heap_node *x)
 }
 
 /* Also with bad hashes, whose chains wrap around the end of the slots. */
+START_TEST(staggered_maps_do_not_grow_together)
+{
+    enum { COUNT = 500 };
+    static struct map maps[COUNT];
+    for (uintptr_t item = 1; item <= 2000; item++) {
+        size_t grown = 0;
+        for (struct map *m = maps; m < maps + COUNT; m++) {
+            size_t cap = m->cap;
+            map_put_staggered(m, item * 7919, (void *)item);
+            grown += m->cap > cap;
+        }
+        if (item > 100)
+            ck_assert_uint_lt(grown, COUNT / 10);
+    }
+
+    for (struct map *m = maps; m < maps + COUNT; m++) {
+        ck_assert_uint_eq(m->cap, 4096);
+        map_deinit(m);
+    }
+}
+END_TEST
+
 START_TEST(map_and_heap_are_split)
 {
     static struct item item[KEYS];
@@ -236,6 +258,7 @@ Suite *suite_containers(void)
     TCase *t = tcase_create("all");
     tcase_set_timeout(t, 60);
     tcase_add_test(t, map_matches_an_array);
+    tcase_add_test(t, staggered_maps_do_not_grow_together);
     tcase_add_loop_test(t, map_and_heap_are_split, 0, 20);
     tcase_add_test(t, skip_list_is_split);
     tcase_add_test(t, heap_returns_the_least);
