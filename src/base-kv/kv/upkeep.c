@@ -7,6 +7,7 @@
 #include "kv/resize/resize_priv.h"
 
 #define UPKEEP_USEC USEC_SEC
+#define HANDOVER_USEC USEC_SEC /* on busy nodes, each of its ten steps waits for a turn */
 #define LEADERLESS_USEC (10 * USEC_SEC) /* normal elections are over by then */
 #define JOIN_USEC (3 * USEC_SEC) /* a node that has just started may not know the other nodes yet */
 #define LINES_MAX 20u            /* largest number of ranges logged in one round */
@@ -130,12 +131,14 @@ static void on_upkeep(void *arg, usec_t now)
         kv_range_directory_put(r, /*is_forced=*/false);
     }
 
-    /* A round may fall into the milliseconds in which a balancer hands a range over. Load balancers
-     * and scripts would take the node for failed, so the next round must confirm it. */
+    /* A round may fall into the time in which a balancer splits a range or hands it over. Load balancers
+     * and scripts would take the node for failed, so later rounds must confirm it. */
     bool has_leaders = is_replayed(l) && all_ranges_have_leaders(l);
-    atomic_store_explicit(&l->upkeep.is_ready, has_leaders || l->upkeep.had_leaders,
-                          memory_order_relaxed);
-    l->upkeep.had_leaders = has_leaders;
+    if (has_leaders)
+        l->upkeep.ready_until = USEC_NEVER;
+    else
+        l->upkeep.ready_until = usec_min(l->upkeep.ready_until, now + HANDOVER_USEC);
+    atomic_store_explicit(&l->upkeep.is_ready, now < l->upkeep.ready_until, memory_order_relaxed);
     net_timer_set(l->net, &l->upkeep.timer, now + (has_leaders ? UPKEEP_USEC : UPKEEP_USEC / 5));
 }
 
