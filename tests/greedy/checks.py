@@ -9,7 +9,7 @@ TURN_USEC_MAX = 100000
 UNCOUNTED_BYTES = 200 * 1000 * 1000  # beside memory_max, by docs/LIMITS.md
 TEXT_COPIES = 4  # a name is in the key of its row, in its route, in the index and in the connection
 GROWTH_MAX = 20  # for ten times the input
-PROCESSOR_SECONDS_MIN = 0.06  # the clock ticks of the kernel and the bystander hide a smaller cost
+PROCESSOR_SECONDS_MIN = 0.06  # the bystander hides a smaller cost
 CALLERS_COMPARED = 9
 
 Finding = collections.namedtuple("Finding", "kind text stack", defaults=[()])

@@ -3,6 +3,7 @@ import ctypes
 import mmap
 import os
 import subprocess
+import time
 
 from programs import program
 
@@ -24,9 +25,11 @@ def attach_meter(node):
 
 
 def processor_seconds(node):
-    with open("/proc/%d/stat" % node.process.pid) as f:
-        fields = f.read().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    """The figures in /proc are cut to hundredths twice, which makes a small cost look a quarter smaller."""
+    clock = ctypes.c_int()
+    if error := ctypes.CDLL(None).clock_getcpuclockid(node.process.pid, ctypes.byref(clock)):
+        raise OSError(error, os.strerror(error))
+    return time.clock_gettime(clock.value)
 
 
 def symbols(broker, stack):
