@@ -87,8 +87,11 @@ static void put_tenant(const struct broker_tenant *t, const struct stores_tenant
     api_put_key(b, NULL);
     codec_json_put(b, t->name.view);
     buf_put_str(b, STR(":{"));
+
+    /* Parsing all counters of thousands of tenants would take a tenth of a second. A missing one is 0. */
     for (size_t i = 0; i < COUNTER_COUNT; i++)
-        api_put_number(b, counter_name[i], value[i]);
+        if (value[i] != 0)
+            api_put_number(b, counter_name[i], value[i]);
     buf_put_u8(b, '}');
 }
 
@@ -136,7 +139,7 @@ struct row {
 struct cluster_totals {
     struct api_request *request;
     const struct broker_tenant *single; /* the tenant of /tenant; NULL: all */
-    struct row *row;                    /* ordered by name */
+    struct row **row;                   /* ordered by name */
     size_t count, cap;
     struct buf unanswered; /* for api_put_incomplete */
 };
@@ -146,20 +149,21 @@ static struct row *row_ensure(struct cluster_totals *totals, struct str name)
     size_t low = 0, high = totals->count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        int order = str_cmp(totals->row[middle].name.view, name);
+        int order = str_cmp(totals->row[middle]->name.view, name);
         if (order == 0)
-            return &totals->row[middle];
+            return totals->row[middle];
         if (order < 0)
             low = middle + 1;
         else
             high = middle;
     }
 
-    totals->row = mem_grow(totals->row, &totals->cap, totals->count + 1, sizeof *totals->row);
+    totals->row = mem_grow(totals->row, &totals->cap, totals->count + 1, sizeof(struct row *));
     memmove(totals->row + low + 1, totals->row + low,
-            (totals->count++ - low) * sizeof *totals->row);
-    totals->row[low] = (struct row){.name = str_dup(name)};
-    return &totals->row[low];
+            (totals->count++ - low) * sizeof(struct row *));
+    totals->row[low] = mem_new(sizeof(struct row));
+    totals->row[low]->name = str_dup(name);
+    return totals->row[low];
 }
 
 /* Adds the counters of one node to the totals. */
@@ -251,10 +255,11 @@ static void tenants_end(void *arg)
     if (!totals->single)
         buf_put_str(&b, STR("{\"tenants\":["));
     for (size_t i = 0; i < totals->count; i++) {
-        put_row(totals, &totals->row[i], &b);
+        put_row(totals, totals->row[i], &b);
         if (!totals->single)
             buf_put_u8(&b, '}');
-        str_free(&totals->row[i].name);
+        str_free(&totals->row[i]->name);
+        mem_free(totals->row[i]);
     }
     if (!totals->single)
         buf_put_u8(&b, ']');
