@@ -41,7 +41,8 @@ struct broker_client_loop {
         struct buf light, heavy;
         struct net_timer timer;
     } put_off;
-    struct list put_off_requests; /* these two: subscribe.c */
+    uint64_t unfinished_filter_bytes; /* these three: subscribe.c */
+    struct list put_off_requests;
     struct net_timer request_timer;
     struct broker_ended_subs { /* connections whose subscriptions are being removed */
         struct list conns;

@@ -115,6 +115,7 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
     broker_admission_finish(c->loop, c->tenant, BROKER_GATE_STORES, &item->ticket);
 
     c->client.unfinished_filter_bytes -= item->work_bytes;
+    c->loop->client.unfinished_filter_bytes -= item->work_bytes;
     s->unfinished_bytes -= item->work_bytes;
     if (item->is_started)
         s->started_bytes -= item->work_bytes;
@@ -202,6 +203,7 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
         if (session_is_persistent(c->session)) /* each command and route repeats the identifier */
             s->item[i].work_bytes += (uint32_t)session_client_id(c->session).n;
         c->client.unfinished_filter_bytes += s->item[i].work_bytes;
+        c->loop->client.unfinished_filter_bytes += s->item[i].work_bytes;
         s->unfinished_bytes += s->item[i].work_bytes;
     }
     broker_conn_packet_begin(c);

@@ -14,9 +14,15 @@
  * queries hold up the next request, or they would pile up for a client that repeats it. */
 #define FIRST_PAGES_MAX 32u
 
+/* Hundreds of connections can each fill their own window, and all their answers would come in one turn. */
+#define LOOP_WINDOW_BYTES (4 * (uint64_t)BROKER_SUBSCRIBE_WINDOW_BYTES)
+
 bool broker_subscribe_uses_gate(const struct broker_conn *c)
 {
-    return c->is_open && session_is_persistent(c->session) && broker_admission_has_long_name(c);
+    if (!c->is_open)
+        return false;
+    return c->loop->client.unfinished_filter_bytes >= LOOP_WINDOW_BYTES ||
+           (session_is_persistent(c->session) && broker_admission_has_long_name(c));
 }
 
 bool broker_subscribe_must_wait(struct broker_conn *c)
