@@ -4,6 +4,7 @@
  * separately before the page is returned. A page may need several ranges.
  *
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/budget.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "codec/msg.h"
@@ -289,6 +290,8 @@ static void match_end(struct match *match, enum outcome outcome)
                                 .msg = msg,
                                 .msg_count = outcome == OUTCOME_OK ? match->count : 0,
                                 .after = outcome == OUTCOME_OK ? match->next_after : STR("")};
+    if (match->large_bytes > 0)
+        budget_return(match->op.client->stores->conf.host.memory, match->large_bytes);
     match->cb(match->arg, &r);
     for (size_t i = 0; i < match->count; i++)
         buf_deinit(&match->large_replies[i]);
@@ -370,7 +373,12 @@ static void on_large_reply(struct stores_op *op, enum outcome outcome, const str
     if (retain_reply_get(buf_str(b), stores_time(op->client), &m) == RETAIN_GET_FOUND) {
         match->found[match->large_index++] = m;
         match->large_bytes += b->n;
-        if (match->large_bytes >= PAGE_BYTES_MAX && match->large_index < match->count) {
+        budget_force_charge(op->client->stores->conf.host.memory, b->n);
+
+        /* Thousands of subscribers would each keep their part of a page while they wait for the rest. */
+        bool is_full =
+            match->large_bytes >= PAGE_BYTES_MAX || !stores_admission_has_spare(op->client);
+        if (is_full && match->large_index < match->count) {
             match->count = match->large_index;
             match->next_after = m.topic;
         }
