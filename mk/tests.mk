@@ -43,8 +43,11 @@ SIM_SEAMS := engine_fs_posix access unlink statvfs flock stat fopen setmntent \
   engine_dir_open kv_new stores_new net_loop_post dist_index_match kv_safe_time_get
 sim_objects = $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard $(1:%=tests/sim/%/*.c)))
 $(B)/t/sim/system/%.o: TCFLAGS += -U_FORTIFY_SOURCE
-$(B)/sim/mqtt: $(B)/t/sim/mqtt.o $(call sim_objects,mqtt model system) $(SUPPORT) $(LIBS)
-	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) $(SIM_SEAMS:%=-Wl,--wrap=%) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
+MQTT_SIM_OBJECTS := $(B)/t/sim/mqtt.o $(call sim_objects,mqtt model system)
+link_mqtt_sim = mkdir -p $(@D) && $(CXX) $(LDFLAGS) $(SIM_SEAMS:%=-Wl,--wrap=%) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
+$(B)/sim/mqtt: $(MQTT_SIM_OBJECTS) $(SUPPORT) $(LIBS)
+	@$(link_mqtt_sim)
+$(B)/golden/model.test: $(call sim_objects,model)
 $(B)/fuzz/%.replay: $(B)/t/fuzz/fuzz_%.o $(B)/t/fuzz/replay.o $(SUPPORT) $(LIBS)
 	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS)
 build/libfuzzer/%: tests/fuzz/fuzz_%.c FORCE
@@ -83,6 +86,17 @@ FAST_SIMS := $(patsubst $(B)/%,$(B)/fast/%,$(filter-out $(B)/sim/mqtt,$(SIMS)))
 sim-long: $(B)/sim/mqtt ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
 	@$(MAKE) -s B=$(B)/fast OPT='-O3 -march=native -flto=auto' $(FAST_SIMS)
 	@scripts/ci/run-sim long $(FAST_SIMS) $(B)/sim/mqtt
+# Without optimization, each branch of the source is one of the program. The other modules are those of the usual build.
+COVERED := broker stores directory
+sim-coverage: build/sim/mqtt ## list the branches of broker, stores and directory that a search does not reach (MINUTES=30)
+	@$(MAKE) -s -j$(CORES) B=build/coverage OPT='-O0 --coverage $(LOW_OPT)' FORTIFY= $(COVERED:%=build/coverage/lib%.a)
+	@$(MAKE) -s build/coverage/mqtt
+	@find build/coverage -name '*.gcda' -delete
+	@seq $(CORES) | xargs -P0 -I{} build/coverage/mqtt --seeds {}000000 1000000 --keep-going \
+	  --seconds $$(($${MINUTES:-30} * 60)) >build/coverage/findings || echo "the search has findings: build/coverage/findings"
+	@scripts/ci/list-unreached $(COVERED:%=build/coverage/%)
+build/coverage/mqtt: $(MQTT_SIM_OBJECTS) $(SUPPORT) $(filter-out $(COVERED:%=$(B)/lib%.a),$(LIBS)) $(COVERED:%=build/coverage/lib%.a)
+	@$(link_mqtt_sim) --coverage -Wl,--undefined=__gcov_dump
 release-check: all ## before a release, some hours: the full suite, long searches, simulators under sanitizers, the whole lab
 	@TEST_TIMEOUT=28800 scripts/ci/run-tests "scripts/check all" "$(MAKE) -s sim-long" \
 	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" scripts/soak "tests/e2e/chaos --minutes 60" \
@@ -136,6 +150,6 @@ soak: all ## 30 minutes with all features, a rolling upgrade and all faults: not
 	@scripts/soak
 
 FORCE:
-.PHONY: FORCE soak support tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-greedy check-arm64 check-newest check-oldest canaries unit-programs \
+.PHONY: FORCE soak support tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long sim-coverage release-check check-greedy check-arm64 check-newest check-oldest canaries unit-programs \
   tsan-programs tsan check check-quick check-units quick-sanitized-programs quick-plain-programs lab chaos spread scale torture
 -include $(wildcard $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d $(B)/t/unit/*/*/*.d)

@@ -18,13 +18,23 @@ void *model_grow(struct model *m, void *items, size_t *cap, size_t count)
     return count > 0 ? memcpy(larger, items, count * sizeof(void *)) : larger;
 }
 
+/* Such a CONNECT can end a later session of its client, which then breaks any rule. */
+static bool is_after_abandoned_connect(const struct focus *focus, usec_t at)
+{
+    if (focus->group)
+        array_each (sub, focus->group->members)
+            if (sub->connection->client->abandoned_at <= at)
+                return true;
+    return (focus->client && focus->client->abandoned_at <= at) ||
+           (focus->topic && focus->topic->abandoned_at <= at);
+}
+
 void model_report(struct model *m, usec_t at, const char *kind, const char *format, ...)
 {
     struct check_result *r = m->result;
     size_t i = 0;
 
-    /* Such a CONNECT can end a later session, which then breaks any rule. */
-    if (at >= m->abandoned_at)
+    if (is_after_abandoned_connect(&m->focus, at))
         kind = "after an abandoned CONNECT";
     while (i < r->finding_count && strcmp(r->finding[i].kind, kind) != 0)
         i++;
@@ -41,7 +51,7 @@ void model_report(struct model *m, usec_t at, const char *kind, const char *form
     vsnprintf(f->text, sizeof f->text, format, args);
     va_end(args);
     str_copy(f->kind, sizeof f->kind, str_of(kind));
-    str_copy(f->topic, sizeof f->topic, str_of(m->topic_in_check));
+    str_copy(f->topic, sizeof f->topic, str_of(m->focus.topic ? m->focus.topic->name : ""));
     f->at = at;
 }
 
@@ -81,10 +91,10 @@ bool check_is_known(const char *kind)
 
 void check_history(struct history *h, struct check_result *out)
 {
-    struct model m = {.history = h, .result = out, .abandoned_at = USEC_NEVER};
+    struct model m = {.history = h, .result = out};
     *out = (struct check_result){0};
     model_read(&m);
-    m.abandoned_at = first_abandoned_at(&m);
+    abandoned_derive(&m);
     sessions_derive(&m);
     messages_derive(&m);
 

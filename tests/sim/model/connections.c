@@ -128,6 +128,7 @@ static void check_stranded(struct model *m, const struct connection *c)
 void check_connections(struct model *m)
 {
     array_each (c, m->connections) {
+        m->focus = (struct focus){.client = c->client};
         check_end(m, c);
         usec_t grace = c->previous ? PREVIOUS_USEC_MAX : 0;
         check_wait(m, c, c->connect, (struct span){c->connect->at + grace, c->accepted_at});

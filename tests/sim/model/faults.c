@@ -59,13 +59,27 @@ static bool ends_later_session(const struct connection *c)
     return false;
 }
 
-usec_t first_abandoned_at(const struct model *m)
+static bool is_abandoned(const struct model *m, const struct connection *c)
 {
-    usec_t first = USEC_NEVER;
-    array_each (c, m->connections)
-        if (c->accepted_at == USEC_NEVER && c->ending != ENDING_BROKEN &&
-            (c->ending == ENDING_VANISHED || ends_later_session(c)) &&
-            is_concerned(m, c->connect->node, life_of(c)))
-            first = usec_min(first, c->ended_at);
-    return first;
+    return c->accepted_at == USEC_NEVER && c->ending != ENDING_BROKEN &&
+           (c->ending == ENDING_VANISHED || ends_later_session(c)) &&
+           is_concerned(m, c->connect->node, life_of(c));
+}
+
+void abandoned_derive(struct model *m)
+{
+    array_each (client, m->clients) {
+        const struct connection *c = client->first;
+        while (c && !is_abandoned(m, c))
+            c = c->next;
+        client->abandoned_at = c ? c->ended_at : USEC_NEVER;
+    }
+
+    array_each (topic, m->topics) {
+        topic->abandoned_at = USEC_NEVER;
+        array_each (msg, topic->messages)
+            if (is_will(msg) || !msg->connection->session)
+                topic->abandoned_at =
+                    usec_min(topic->abandoned_at, msg->connection->client->abandoned_at);
+    }
 }

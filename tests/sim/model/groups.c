@@ -204,11 +204,11 @@ void check_groups(struct model *m)
         array_each (msg, m->messages) {
             if (!filter_matches(g->filter, msg->topic->name))
                 continue;
-            m->topic_in_check = msg->topic->name;
+            m->focus = (struct focus){.topic = msg->topic, .group = g};
             check_due(m, g, msg);
             check_repetitions(m, g, msg);
         }
-        m->topic_in_check = NULL;
+        m->focus = (struct focus){.group = g};
         if (g->is_ordered)
             check_lanes(m, g);
     }

@@ -164,7 +164,7 @@ static void check_topic(struct model *m, const struct client *client, const stru
     if (subs.count == 0)
         return;
 
-    m->topic_in_check = topic->name;
+    m->focus = (struct focus){.client = client, .topic = topic};
     array_each (msg, topic->messages) {
         const struct subscription *sub = demander_of(msg, subs.at, subs.count);
         if (msg->is_certain && sub)
@@ -238,7 +238,7 @@ void check_missing(struct model *m)
         struct tally tally = {0};
         array_each (topic, m->topics)
             check_topic(m, client, topic, &tally);
-        m->topic_in_check = NULL;
+        m->focus = (struct focus){.client = client};
         check_counted(m, client, &tally);
         check_drops(m, client);
     }

@@ -64,6 +64,7 @@ struct session {
 struct client {
     const char *name;
     struct connection *first, *last;
+    usec_t abandoned_at; /* abandoned_derive */
     ARRAY(struct session) sessions;
     ARRAY(struct subscription) subscriptions;
     ARRAY(const struct history_line) drops;
@@ -98,6 +99,7 @@ struct group {
 
 struct topic {
     const char *name;
+    usec_t abandoned_at; /* abandoned_derive */
     ARRAY(struct message) messages;
 };
 
@@ -131,7 +133,6 @@ struct model {
     struct arena arena;
     uint32_t node_count, queue_limit;
     usec_t ended_at;
-    usec_t abandoned_at; /* from first_abandoned_at */
     ARRAY(struct client) clients;
     ARRAY(struct connection) connections;
     ARRAY(struct message) messages;
@@ -139,8 +140,14 @@ struct model {
     ARRAY(struct group) groups;
     ARRAY(struct fault) faults;
     ARRAY(const struct history_line) quiets;
-    const char *topic_in_check; /* for the findings; may be NULL */
-    struct map index;           /* of read.c */
+    struct map index; /* of read.c */
+
+    /* What the next findings are about. Each may be NULL. */
+    struct focus {
+        const struct client *client;
+        const struct topic *topic;
+        const struct group *group;
+    } focus;
 };
 
 static inline bool span_has(struct span s, usec_t at)
@@ -196,8 +203,9 @@ bool is_healthy(const struct model *m, struct span s);
  * leave no healthy majority. */
 bool is_concerned(const struct model *m, uint32_t node, struct span s);
 
-/* When a client first vanishes, or gives up a Clean Start, while its CONNECT waits at a node that fails. */
-usec_t first_abandoned_at(const struct model *m);
+/* Notes when each client first vanishes, or gives up a Clean Start, while its CONNECT waits at a node that
+ * fails. That also concerns the topics of its wills, and those that it has written in that connection. */
+void abandoned_derive(struct model *m);
 
 bool has_fault_named(const struct model *m, const char *name, struct span s);
 

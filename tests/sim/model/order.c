@@ -61,7 +61,7 @@ static void report(struct model *m, const struct delivery *d, const struct deliv
 static void check_stream(struct model *m, const struct client *client, const struct topic *topic)
 {
     ARRAY(const struct delivery) firsts = {0};
-    m->topic_in_check = topic->name;
+    m->focus = (struct focus){.client = client, .topic = topic};
     array_each (msg, topic->messages) {
         const struct delivery *d = first_delivery(msg, client);
         if (d && !may_be_duplicate(m, d))

@@ -256,6 +256,8 @@ static void check_pictures(struct model *m, const struct state *s, const struct 
         const struct connection *c = connection_at(client, s->at);
         if (!c || c == auditor || c->accepted_at + MODEL_PROMPT_USEC > s->at)
             continue;
+
+        m->focus.client = client;
         array_each (sub, client->subscriptions)
             if (!sub->group && span_has(sub->certain, s->at) &&
                 filter_matches(sub->filter, s->topic->name))
@@ -284,7 +286,7 @@ void check_retained(struct model *m)
             struct state s = {.topic = topic, .at = quiet->at};
             const struct delivery *d = last_delivery(auditor, &s);
             s.stored = d ? d->message : NULL;
-            m->topic_in_check = topic->name;
+            m->focus = (struct focus){.topic = topic};
             if (is_at_rest(topic, (struct span){auditor->connect->at, quiet->at}) &&
                 check_store(m, &s))
                 check_pictures(m, &s, auditor);

@@ -240,6 +240,7 @@ void sessions_derive(struct model *m)
     array_each (c, m->connections)
         turns_derive(c);
     array_each (client, m->clients) {
+        m->focus = (struct focus){.client = client};
         sessions_of_client(m, client);
         array_each (sub, client->subscriptions)
             subscription_derive(sub);

@@ -214,7 +214,7 @@ void check_unwanted(struct model *m)
 {
     array_each (msg, m->messages)
         array_each (d, msg->deliveries) {
-            m->topic_in_check = msg->topic->name;
+            m->focus = (struct focus){.client = d->connection->client, .topic = msg->topic};
             check_effect(m, d);
             check_subscription(m, d);
             check_unsubscribed(m, d);
