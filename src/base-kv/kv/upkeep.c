@@ -7,7 +7,7 @@
 #include "kv/resize/resize_priv.h"
 
 #define UPKEEP_USEC USEC_SEC
-#define HANDOVER_USEC USEC_SEC /* on busy nodes, each of its ten steps waits for a turn */
+#define HANDOVER_USEC USEC_SEC          /* on busy nodes, each of its ten steps waits for a turn */
 #define LEADERLESS_USEC (10 * USEC_SEC) /* normal elections are over by then */
 #define JOIN_USEC (3 * USEC_SEC) /* a node that has just started may not know the other nodes yet */
 #define LINES_MAX 20u            /* largest number of ranges logged in one round */

@@ -78,7 +78,7 @@ struct kv_loop {
     struct { /* upkeep.c */
         struct net_timer timer;
         _Atomic bool is_ready; /* all ranges of every known store have leaders */
-        usec_t ready_until; /* although ranges lack a leader; 0: it was never ready */
+        usec_t ready_until;    /* although ranges lack a leader; 0: it was never ready */
     } upkeep;
     struct net_timer node_heartbeat_timer;
     struct kv_founding_loop founding;
