@@ -181,7 +181,7 @@ def assert_passes_connections_with_much_to_do(w, payload):
 
     pause([n])
     for pinger in pingers:
-        pinger.s.sendall(b"\xc0\0" * 7500)
+        pinger.s.sendall(b"\x30\3\0\1x" * 3000)  # a fast processor would answer all pings in short turns
         pinger.publish("done", "pinger")
     device.publish("done", payload)
     n.process.send_signal(signal.SIGCONT)
