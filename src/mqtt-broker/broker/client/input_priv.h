@@ -4,6 +4,7 @@
 #pragma once
 
 #include "broker/core/conn_priv.h"
+#include "broker/route/target_priv.h"
 
 #define BROKER_INPUT_SLICE_USEC (6 * USEC_MSEC)
 
@@ -21,7 +22,7 @@ void broker_input_yield(struct broker_conn *c);
 static inline bool broker_input_is_slice_over(const struct broker_conn *c, usec_t began,
                                               size_t packet_count, size_t bytes)
 {
-    return net_loop_is_clock_due(packet_count, bytes) && c->is_open &&
+    return broker_targets_is_clock_due(c->loop, packet_count, bytes) && c->is_open &&
            net_loop_turn_usec(c->loop->net) - began >= BROKER_INPUT_SLICE_USEC;
 }
 

@@ -11,6 +11,7 @@
 
 #include "base/mem.h"
 #include "broker/core/conn_priv.h"
+#include "broker/route/target_priv.h"
 #include "net/mailbox.h"
 
 #define COPY_MAX 4096                      /* above this size a reference costs less than a copy */
@@ -344,7 +345,7 @@ static bool batch_deliver(struct broker_loop *l, struct broker_batch *b, usec_t 
 {
     uint64_t bytes = 0;
     for (size_t count = 0; b->delivered_bytes < b->bytes.n; count++) {
-        if (net_loop_is_clock_due(count, bytes) && net_loop_turn_usec(l->net) >= until)
+        if (broker_targets_is_clock_due(l, count, bytes) && net_loop_turn_usec(l->net) >= until)
             break;
         struct record *r = (struct record *)(void *)(b->bytes.p + b->delivered_bytes);
         b->delivered_bytes += r->len;

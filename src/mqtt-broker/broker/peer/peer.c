@@ -16,6 +16,7 @@
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/route/target_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
 
@@ -176,7 +177,7 @@ static bool deliver_records(struct broker_loop *l, struct codec_cursor *c, bool 
     size_t total = codec_cursor_left(c);
     for (size_t count = 0; codec_cursor_left(c) > 0; count++) {
         size_t bytes = total - codec_cursor_left(c);
-        if (net_loop_is_clock_due(count, bytes) && net_loop_is_turn_long(l->net))
+        if (broker_targets_is_clock_due(l, count, bytes) && net_loop_is_turn_long(l->net))
             is_put_off = true;
         if (!deliver_record(l, c, is_put_off, has_will))
             return false;

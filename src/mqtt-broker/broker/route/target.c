@@ -423,12 +423,20 @@ static void resolve_end(const struct broker_loop *l, struct broker_targets *t, s
     gather_inboxes(t, t->guest_count, t->inbox_count - t->guest_count);
 }
 
-/* Matches the topic in the index and rebuilds the entry. */
-static void resolve(struct broker_loop *l, struct broker_targets *t)
+/* What a look at a new topic has left in the match of the loop. */
+struct first_match {
+    bool exists;
+    uint64_t local_subs_version; /* before it */
+};
+
+/* Matches the topic in the index and rebuilds the entry. With ten thousand deep filters that overlap, a
+ * second match of a new topic would take another 15 ms. */
+static void resolve(struct broker_loop *l, struct broker_targets *t, struct first_match first)
 {
     struct dist_match *m = l->route.targets.match;
     resolve_begin(l, t);
-    dist_index_match(l->routes, t->tenant->name.view, t->topic, m);
+    if (!first.exists || first.local_subs_version != t->local_subs_version)
+        dist_index_match(l->routes, t->tenant->name.view, t->topic, m);
     t->index_version = m->version;
     for (size_t i = 0; i < m->count; i++)
         add_filter(l, t, m->filter[i]);
@@ -466,7 +474,8 @@ static void sweep_ensure(struct broker_loop *l)
 
 /* Many retained topics are set once and have no subscriber. Their entries would need more memory
  * than the messages. */
-static bool is_new_and_unwanted(struct broker_loop *l, const struct topic_key *key, uint64_t hash)
+static bool is_new_and_unwanted(struct broker_loop *l, const struct topic_key *key, uint64_t hash,
+                                struct first_match *out_first)
 {
     struct broker_target_cache *c = &l->route.targets;
     if (!c->seen) {
@@ -477,6 +486,10 @@ static bool is_new_and_unwanted(struct broker_loop *l, const struct topic_key *k
     if (*word & bit)
         return false;
     *word |= bit;
+
+    out_first->exists = true;
+    out_first->local_subs_version =
+        atomic_load_explicit(&l->broker->local_subs_version, memory_order_acquire);
     dist_index_match(l->routes, key->tenant->name.view, key->topic, c->match);
     return c->match->count == 0 && c->match->version == dist_index_version(l->routes);
 }
@@ -510,20 +523,21 @@ const struct broker_targets *broker_targets_match(struct broker_loop *l,
                         atomic_load_explicit(&l->broker->local_subs_version, memory_order_acquire);
     struct telemetry_metrics *m = broker_loop_metrics(l, tenant);
     telemetry_metric_add(m, is_fresh ? METRIC_ROUTE_CACHE_HIT : METRIC_ROUTE_CACHE_MISS, 1);
+    struct first_match first = {0};
     if (unlikely(!t)) {
         static const struct broker_targets none;
-        if (is_new_and_unwanted(l, &key, hash))
+        if (is_new_and_unwanted(l, &key, hash, &first))
             return &none;
         t = targets_new(l, &key, hash);
     }
     t->is_used = true;
     if (likely(is_fresh))
         return t;
-    resolve(l, t);
+    resolve(l, t, first);
     /* A named queue gets its new route before it loses the old one. A thread that was not running
      * meanwhile may have seen neither. */
     if (unlikely(dist_index_version(l->routes) > t->index_version + 1))
-        resolve(l, t);
+        resolve(l, t, (struct first_match){0});
     if (size_of(t) != t->charged)
         charge_and_evict(l, t);
     return t;

@@ -108,3 +108,13 @@ void broker_audience_add(struct broker_target_cache *c, struct broker_targets *t
                          const struct dist_filter *f, size_t first);
 /* After the last filter: moves the guests to the front. */
 void broker_audience_separate(const struct broker_loop *l, struct broker_targets *t);
+
+#define BROKER_COSTLY_MATCH_FILTERS 64u
+
+/* As net_loop_is_clock_due, for messages. While topics match many filters, a few of them can fill a turn. */
+static inline bool broker_targets_is_clock_due(const struct broker_loop *l, size_t count,
+                                               size_t bytes)
+{
+    return net_loop_is_clock_due(count, bytes) ||
+           unlikely(l->route.targets.match->count > BROKER_COSTLY_MATCH_FILTERS);
+}
