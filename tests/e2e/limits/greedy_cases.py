@@ -14,7 +14,7 @@ from clients import PERSISTENT, assert_delivered, connected_to, small_buffer_cli
 from clusters import pause, wait_three_voters
 from fleets import store_fleet
 from logs import log_of
-from mqtt import PUBACK, PUBREC, Client, text, varint
+from mqtt import PUBACK, PUBLISH, PUBREC, SUBACK, Client, text, varint
 from names import topic
 from nodes import rss
 from waiting import CLUSTER_TIMEOUT, assert_equal, retry
@@ -273,6 +273,23 @@ def test_repeated_subscribe_keeps_no_old_replays(w):
         for _ in range(1500):
             for half in filters[:50], filters[50:]:
                 assert c.subscribe(*[(f, 1) for f in half]) == [1] * 50
+
+
+def test_pages_of_large_retained_messages_count(w):
+    n, _ = metrics_node(w, 'memory_max = "64M";\n')
+    camera, topics = connected_to(n.port), ["picture/%d" % number for number in range(12)]
+    for t in topics:
+        camera.publish(t, os.urandom(100000), 1, retain=True)
+    viewers = [connected_to(n.port) for _ in range(400)]
+
+    with growth_below(w, n, 150):
+        pause([n])
+        for viewer in viewers:
+            viewer.s.sendall(b"\x82\x0e\0\1" + text("picture/#") + b"\0")
+        n.process.send_signal(signal.SIGCONT)
+
+        viewers[-1].expect(SUBACK)
+        assert sorted(viewers[-1].expect(PUBLISH).topic for _ in topics) == sorted(topics)
 
 
 def test_top_lists_few_clients_with_long_identifiers(w):
