@@ -210,6 +210,8 @@ void stores_queue_beat(struct stores_client *c, const struct stores_session *mem
 
 /* ---- the queues that this node leads ---- */
 
+#define LED_STEP_COUNT 16 /* queues between two looks at the clock */
+
 struct led_request {
     struct stores_client *client;
     size_t pending_count; /* queries, and one for the iteration over the ranges */
@@ -221,6 +223,7 @@ struct led_request {
 struct led_query {
     struct stores_op op;
     struct led_request *request;
+    struct inbox_list list; /* the rest of the reply, which op.bytes keeps */
 };
 
 static void led_part_done(struct led_request *request)
@@ -231,19 +234,32 @@ static void led_part_done(struct led_request *request)
     mem_free(request);
 }
 
-static void on_led_queues(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* A range can have tens of thousands of queues, and the caller may parse the definition of each. */
+static void led_queues_report(struct stores_op *op)
 {
-    struct led_request *request = container_of(op, struct led_query, op)->request;
-    struct inbox_list list;
+    struct led_query *query = container_of(op, struct led_query, op);
+    struct led_request *request = query->request;
     struct inbox_state state;
     struct str client;
-    bool is_valid = outcome == OUTCOME_OK && inbox_list_begin(kv->bytes, &list);
-    while (is_valid && inbox_list_next(&list, &client, &state)) {
+    for (size_t count = 1; inbox_list_next(&query->list, &client, &state); count++) {
         struct stores_session_info queue = stores_session_info_of(op->client->net, client, &state);
         request->cb(request->arg, &queue);
+        if (count % LED_STEP_COUNT == 0 && stores_op_postpone(op, led_queues_report))
+            return;
     }
     stores_op_free(op);
     led_part_done(request);
+}
+
+static void on_led_queues(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+{
+    struct led_query *query = container_of(op, struct led_query, op);
+    op->bytes.n = 0;
+    if (outcome == OUTCOME_OK)
+        buf_put_str(&op->bytes, kv->bytes);
+    if (!inbox_list_begin(buf_str(&op->bytes), &query->list))
+        query->list = (struct inbox_list){.rest = STR("")};
+    led_queues_report(op);
 }
 
 static void on_range(void *arg, const struct kv_range_status *r)

@@ -44,8 +44,9 @@ static void part_done(struct collection *c)
         return;
     for (size_t i = 0; i < METRIC_COUNT; i++) {
         if (c->lines[i].n > 0)
-            buf_printf(c->out, "# HELP %s %s\n# TYPE %s %s\n%.*s", metric[i].name, metric[i].help,
-                       metric[i].name, metric[i].type, STR_ARG(buf_str(&c->lines[i])));
+            buf_printf(c->out, "# HELP %s %s\n# TYPE %s %s\n", metric[i].name, metric[i].help,
+                       metric[i].name, metric[i].type);
+        buf_put_str(c->out, buf_str(&c->lines[i]));
         buf_deinit(&c->lines[i]);
     }
     c->done(c->arg);
