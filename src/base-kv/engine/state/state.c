@@ -25,6 +25,7 @@
 #define COPY_BYTES (1u << 20)          /* bytes of copied rows in one write */
 #define LAG_FREE_USEC (50 * USEC_MSEC) /* a shorter queue would let the thread run dry */
 #define LAG_BYTES (8u << 20)
+#define LAG_BYTES_FOR_READER (1u << 20)
 #define SPACE_STEP 1024u      /* numbers reserved at a time */
 #define SPACE_KEY "\x73space" /* TAG_STORE */
 #define BULK_KEY "\x73spacebulk"
@@ -69,6 +70,8 @@ static void enqueue_locked(struct engine_state *s, struct job *j)
     atomic_fetch_add_explicit(&s->queue_bytes, bytes, memory_order_relaxed);
     if (is_awaited(j))
         atomic_fetch_add(&s->awaited_count, 1);
+    if (j->kind == JOB_VIEW)
+        atomic_fetch_add(&s->view_count, 1);
     j->queued_at = s->has_thread ? engine_state_now() : 0;
     if (s->due_since == 0 && !may_hold(s))
         s->due_since = j->queued_at;
@@ -234,6 +237,12 @@ usec_t engine_state_lag(const struct engine_state *s)
 {
     usec_t since = s->due_since;
     usec_t age = since ? usec_until(since + LAG_FREE_USEC, engine_state_now()) : 0;
+
+    /* A reader also waits for the rows that were held, and some megabytes of tiny ones take half a second. */
+    if (s->view_count > 0)
+        return s->table_lag +
+               age * usec_min(s->queue_bytes, LAG_BYTES_FOR_READER) / LAG_BYTES_FOR_READER;
+
     /* One long sync with few rows behind it is no overload. */
     return s->table_lag +
            age * usec_min(usec_until(s->hold_bytes, s->queue_bytes), LAG_BYTES) / LAG_BYTES;
@@ -273,6 +282,8 @@ static void complete_jobs(struct engine_state *s, size_t n, int result)
         bytes += j->batch != NULL ? j->batch->ops.n : 0;
         if (is_awaited(j))
             atomic_fetch_sub(&s->awaited_count, 1);
+        if (j->kind == JOB_VIEW)
+            atomic_fetch_sub(&s->view_count, 1);
         engine_batch_free(j->batch);
         mem_free(j);
     }

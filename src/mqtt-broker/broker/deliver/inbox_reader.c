@@ -22,6 +22,7 @@
 #include "dist/index.h"
 #include "net/pace.h"
 
+#define KEEPING_UP_MAX 8u /* unread messages */
 #define QOS0_FETCH_COUNT_MAX ((uint32_t)capacity("fetch of QoS 0", 256, 1))
 /* messages of a session that keeps up */
 #define SHORT_QUEUE_MAX ((uint32_t)capacity("short queue", 256, 2))
@@ -337,16 +338,22 @@ static uint32_t send_capacity(struct broker_conn *c)
     return session_send_capacity(c->session, out);
 }
 
+/* A device that has just woken up, or that keeps up, does not wait behind the backlogs of a fleet. */
+static bool needs_few(const struct broker_inbox_reader *reader)
+{
+    uint64_t count = usec_until(reader->next_seq, reader->known_seq);
+    return count <= (reader->fetch_known_seq == 0 ? STORES_FEW_MAX : KEEPING_UP_MAX);
+}
+
 static void fetch_begin(struct broker_conn *c, uint32_t count)
 {
     struct broker_inbox_reader *reader = c->deliver.reader;
     struct stores_session s = broker_inbox_of(c);
-    bool has_woken_up =
-        reader->fetch_known_seq == 0 && reader->known_seq - reader->next_seq <= STORES_FEW_MAX;
+    bool is_few = needs_few(reader);
     reader->is_fetching = true;
     reader->fetch_known_seq = reader->known_seq;
     broker_conn_ref(c);
-    if (has_woken_up)
+    if (is_few)
         reader->fetch =
             stores_fetch_few(c->loop->stores, &s, reader->next_seq, count, fetch_done, c);
     else

@@ -1,13 +1,14 @@
 /* Lets fetches wait for memory.
  *
  * A fetch reserves the size of its reply. Its messages then stay in the output of a client, which is
- * charged to the same budget. Fetches wait in two lanes, so that a transfer of large messages to slow
- * clients does not stop the other sessions.
+ * charged to the same budget. Fetches wait in three lanes, so that neither a transfer of large messages to
+ * slow clients nor the backlogs of a fleet stop the other sessions.
  *
  * 1. Each lane is served in order. Its fetches in progress have at most the share of the loop, or are
  *    a single fetch.
  * 2. A waiting fetch has no reservation, so fetches cannot wait for each other in a circle.
- * 3. Small fetches wait only for small fetches. The output limit of each connection bounds them.
+ * 3. Small fetches wait only for small fetches, and those of a few rows only for their like. The output
+ *    limit of each connection bounds them.
  * 4. Large fetches also wait for spare memory. If there is none, they may still fill the outputs of
  *    their loop up to its share. So they wait only for clients with large messages, and the host ends
  *    those that do not read.
@@ -34,9 +35,11 @@ static size_t share_of(const struct stores_client *c)
     return share < SHARE_BYTES_MAX ? share : SHARE_BYTES_MAX;
 }
 
-static struct stores_lane *lane_of(struct stores_admission *a, size_t bytes)
+static struct stores_lane *lane_of(struct stores_admission *a, const struct stores_ticket *t)
 {
-    return bytes <= KV_SMALL_REPLY_BYTES ? &a->small : &a->large;
+    if (t->bytes > KV_SMALL_REPLY_BYTES)
+        return &a->large;
+    return t->is_few ? &a->few : &a->small;
 }
 
 static struct stores_ticket *first_of(const struct stores_lane *lane)
@@ -94,7 +97,7 @@ static void grant(struct stores_client *c, struct stores_ticket *t)
 {
     list_del(&t->link);
     t->bytes = t->is_modest ? t->bytes : generous_size(c, t->bytes);
-    lane_of(&c->admission, t->bytes)->bytes += t->bytes;
+    lane_of(&c->admission, t)->bytes += t->bytes;
     budget_force_charge(memory_of(c), t->bytes);
     t->granted(t);
 }
@@ -104,6 +107,12 @@ static void run_at(struct stores_client *c, usec_t at)
     struct net_timer *timer = &c->admission.timer;
     if (!c->stores->is_stopping)
         net_timer_set_by(c->net, timer, at);
+}
+
+static void grant_within_share(struct stores_client *c, const struct stores_lane *lane)
+{
+    for (struct stores_ticket *t; (t = first_of(lane)) != NULL && has_share(c, lane, t->bytes);)
+        grant(c, t);
 }
 
 static void on_timer(void *arg, usec_t now)
@@ -120,8 +129,8 @@ static void on_timer(void *arg, usec_t now)
         }
         grant(c, t);
     }
-    while ((t = first_of(&a->small)) != NULL && has_share(c, &a->small, t->bytes))
-        grant(c, t);
+    grant_within_share(c, &a->few);
+    grant_within_share(c, &a->small);
 }
 
 /* Runs on_timer after the outputs of this turn are written or charged. */
@@ -139,11 +148,11 @@ static void charge_for_turn(struct stores_client *c, size_t bytes)
 
 void stores_admission_request(struct stores_client *c, struct stores_ticket *t, size_t bytes)
 {
-    struct stores_lane *lane = lane_of(&c->admission, bytes);
-    bool is_next = list_empty(&lane->waiting);
     t->bytes = bytes;
+    struct stores_lane *lane = lane_of(&c->admission, t);
+    bool is_next = list_empty(&lane->waiting);
     list_push_back(&lane->waiting, &t->link);
-    if (is_next && lane == &c->admission.small && has_share(c, lane, bytes))
+    if (is_next && lane != &c->admission.large && has_share(c, lane, bytes))
         grant(c, t);
     else
         run_in_next_turn(c);
@@ -152,7 +161,7 @@ void stores_admission_request(struct stores_client *c, struct stores_ticket *t, 
 void stores_admission_end(struct stores_client *c, struct stores_ticket *t, size_t output_bytes)
 {
     if (!stores_ticket_is_waiting(t)) {
-        lane_of(&c->admission, t->bytes)->bytes -= t->bytes;
+        lane_of(&c->admission, t)->bytes -= t->bytes;
         budget_return(memory_of(c), t->bytes);
     }
     list_del(&t->link);
@@ -178,6 +187,7 @@ bool stores_admission_admit_push(struct stores_client *c, size_t bytes)
 
 void stores_admission_init(struct stores_client *c)
 {
+    list_init(&c->admission.few.waiting);
     list_init(&c->admission.small.waiting);
     list_init(&c->admission.large.waiting);
     net_timer_init(&c->admission.timer, on_timer, c);
@@ -186,7 +196,8 @@ void stores_admission_init(struct stores_client *c)
 void stores_admission_stop(struct stores_client *c)
 {
     struct stores_admission *a = &c->admission;
-    for (struct stores_ticket *t; (t = first_of(&a->small)) || (t = first_of(&a->large));) {
+    for (struct stores_ticket *t;
+         (t = first_of(&a->few)) || (t = first_of(&a->small)) || (t = first_of(&a->large));) {
         stores_admission_end(c, t, /*output_bytes=*/0);
         t->granted(t);
     }

@@ -13,6 +13,7 @@ struct stores_ticket {
     struct list link; /* of a lane, while it waits */
     size_t bytes;     /* wanted while it waits, then granted; 0: neither */
     bool is_modest;   /* it wants no more than it asks for */
+    bool is_few;      /* it reads so few rows that its scan is short */
     /* `bytes` may be more than was requested; 0: the node stops. */
     void (*granted)(struct stores_ticket *t);
 };
@@ -24,7 +25,7 @@ struct stores_lane {
 
 /* The state of one loop. */
 struct stores_admission {
-    struct stores_lane small, large;
+    struct stores_lane few, small, large;
     size_t turn_bytes; /* charged until the outputs of this turn are charged themselves */
     size_t credit;     /* what large fetches may take although the budget is short */
     usec_t credit_at;  /* when the credit is computed next */

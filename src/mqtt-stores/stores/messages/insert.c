@@ -16,6 +16,9 @@
 #include "stores/messages/insert_priv.h"
 #include "stores/core/stores_priv.h"
 
+/* For so many queues, one entry each takes more memory than a copy of a full set of exchanges. */
+#define SHARING_RECEIVERS_MIN 256u
+
 /* Readers of a named queue recognise a repeat by its seq, so it must not get a second one. An ordered group
  * needs its queue for QoS 0 too, which should not be lost for that with the leader of another node. */
 static bool must_be_stored_once(const struct stores_receiver *r, size_t count)
@@ -96,7 +99,10 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         number_insert(c, insert, &m);
     insert->is_expendable = msg->qos == 0 && m.publisher == 0;
 
-    m.is_broadcast = m.is_compact && count > stores_broadcast_step_receivers(c);
+    /* Each queue remembers a will, or a message of QoS 2. The receivers of a broadcast share that memory,
+     * but their messages expire a little later. */
+    bool shares_memory = m.publisher != 0 && m.lifetime_ms == 0 && count >= SHARING_RECEIVERS_MIN;
+    m.is_broadcast = m.is_compact && (shares_memory || count > stores_broadcast_step_receivers(c));
     if (m.is_compact && from->is_replay)
         m.payload = stores_series_of_retained(tenant, msg);
     else if (m.is_compact && !inbox_is_group(r[count - 1].client)) /* sessions come last */

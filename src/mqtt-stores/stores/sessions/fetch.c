@@ -427,7 +427,7 @@ struct stores_fetch *stores_fetch_few(struct stores_client *c, const struct stor
                                       void *arg)
 {
     struct stores_fetch *fetch = fetch_new(c, s, seq, count_max, cb, arg);
-    fetch->ticket.is_modest = true;
+    fetch->ticket.is_modest = fetch->ticket.is_few = true;
     stores_admission_request(c, &fetch->ticket, STORES_LARGE_MESSAGE_BYTES);
     return fetch;
 }
