@@ -254,6 +254,7 @@ static void put_session_element(struct inbox_machine *m, const struct inbox_sess
     uint64_t row_count = 1 + expired_count;
     if (may_end) {
         row_count = SESSION_ROWS + s->sub_count + inbox_queue_count(s) + inbox_qos0_count(s);
+        row_count += inbox_seen_set_count(s) + (s->live ? inbox_dedup_count(s->live->dedup) : 0);
         work->sub_count += s->sub_count;
     }
     work->bytes += row_count * inbox_deletion_bytes(tenant.n + client.n);

@@ -184,6 +184,11 @@ void inbox_dedup_delete_rows(struct inbox_apply_ctx *st, const struct inbox_sess
         range_out_del(st->out, exchange_key(st->m, s, container_of(it, struct exchange, by_age)));
 }
 
+uint64_t inbox_dedup_count(const struct inbox_dedup *d)
+{
+    return d != NULL ? d->count : 0;
+}
+
 uint64_t inbox_dedup_hash(const struct inbox_dedup *d)
 {
     uint64_t h = 0;

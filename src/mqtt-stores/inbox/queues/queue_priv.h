@@ -320,7 +320,8 @@ void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
 void inbox_dedup_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
 void inbox_dedup_load(struct inbox_machine *m, struct inbox_session *s, struct str key_rest,
                       struct str fields);
-/* These three accept NULL. */
+/* These four accept NULL. */
+uint64_t inbox_dedup_count(const struct inbox_dedup *d);
 void inbox_dedup_loaded(struct inbox_dedup *d);
 uint64_t inbox_dedup_hash(const struct inbox_dedup *d);
 void inbox_dedup_free(struct inbox_dedup *d);
@@ -336,6 +337,7 @@ void inbox_seen_set_load(struct inbox_machine *m, struct inbox_session *s,
 void inbox_seen_set_loaded(struct inbox_machine *m, struct inbox_session *s);
 void inbox_seen_set_move(struct inbox_machine *from, struct inbox_machine *to,
                          struct inbox_session *s);
+uint64_t inbox_seen_set_count(const struct inbox_session *s);
 uint64_t inbox_seen_set_hash(const struct inbox_session *s);
 void inbox_seen_set_release(struct inbox_machine *m, struct inbox_session *s);
 

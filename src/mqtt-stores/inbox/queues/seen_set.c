@@ -143,6 +143,11 @@ void inbox_seen_set_move(struct inbox_machine *from, struct inbox_machine *to,
         set_take(from, s, set_ensure(to, &s->queues.seen_set->entries));
 }
 
+uint64_t inbox_seen_set_count(const struct inbox_session *s)
+{
+    return s->queues.seen_set != NULL ? s->queues.seen_set->entries.count : 0;
+}
+
 uint64_t inbox_seen_set_hash(const struct inbox_session *s)
 {
     return s->queues.seen_set != NULL ? s->queues.seen_set->hash : 0;
