@@ -488,22 +488,12 @@ static void await_balance(struct world *w)
     }
 }
 
-static uint64_t count_packets(const struct world *w)
-{
-    uint64_t sum = 0;
-    for (unsigned i = 0; i < w->node_count; i++)
-        for (unsigned k = 0; k < w->node_count; k++)
-            sum += w->sent_count[i][k];
-    return sum;
-}
-
 /* All ranges of a node share one packet to another node in a turn, however many are awake. */
 static void check_batching(struct world *w)
 {
-    uint64_t before = count_packets(w),
-             beats = QUIET_SEC * 10 * w->node_count * (w->node_count - 1);
+    uint64_t before = w->packet_count, beats = QUIET_SEC * 10 * w->node_count * (w->node_count - 1);
     run_until(w, w->now + QUIET_SEC * USEC_SEC);
-    if (!w->failed && count_packets(w) - before > 4 * beats)
+    if (!w->failed && w->packet_count - before > 4 * beats)
         fail(w, "each range sends separate packets");
 }
 
@@ -750,6 +740,6 @@ int main(int argc, char **argv)
         285,  /* a write was answered between the request for a lease and its answer */
         345,  /* a damaged store gave up its vote just after another node had died */
         0};
-    static const struct sim_main m = {run_seed, 20, canary, CANARY_SEEDS, regression_seeds, 0};
+    static const struct sim_main m = {run_seed, 20, canary, CANARY_SEEDS, regression_seeds};
     return sim_main(argc, argv, &m);
 }

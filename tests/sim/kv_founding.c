@@ -365,6 +365,6 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
 int main(int argc, char **argv)
 {
     static const char *const canary[] = {NULL};
-    static const struct sim_main m = {run_seed, 40, canary, 1, NULL, 0};
+    static const struct sim_main m = {run_seed, 40, canary, 1, NULL};
     return sim_main(argc, argv, &m);
 }

@@ -310,6 +310,6 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
 int main(int argc, char **argv)
 {
     static const char *const canary[] = {NULL};
-    static const struct sim_main m = {run_seed, 20, canary, CANARY_SEEDS, NULL, 0};
+    static const struct sim_main m = {run_seed, 20, canary, CANARY_SEEDS, NULL};
     return sim_main(argc, argv, &m);
 }

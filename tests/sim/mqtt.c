@@ -6,7 +6,7 @@
 
 #include "sim/lib/tally.h"
 #include "sim/mqtt/attempt.h"
-#include "sim/mqtt/worlds.h"
+#include "sim/clients/worlds.h"
 
 #define SHORT_COUNT 120
 #define KINDS_MAX 128

@@ -70,7 +70,7 @@ static void check_raft(struct world *w, const struct sim_node *n, struct kv_repl
 
 static void check_replica(struct world *w, struct sim_node *n, struct kv_replica *r)
 {
-    if (r->life.is_closed || (w->check_turns > 1 && n->loop->turns % w->check_turns != 0))
+    if (r->life.is_closed)
         return;
     if (!update_check_hash(n, r))
         check_raft(w, n, r);

@@ -62,15 +62,9 @@ static void random_fault(struct world_event *ev)
 
 static void world_clear_faults(struct world *w)
 {
-    w->cleared_at = w->now;
     memset(w->cut, 0, sizeof w->cut);
-    memset(w->tcp_loss_ppm, 0, sizeof w->tcp_loss_ppm);
-    memset(w->lag, 0, sizeof w->lag);
-    memset(w->filter, 0, sizeof w->filter);
-    memset(w->false_death_until, 0, sizeof w->false_death_until);
     for (unsigned i = 0; i < w->node_count; i++)
         w->node[i].stalled_until = w->node[i].must_fail_sync = 0;
-    memset(w->client_cut, 0, sizeof w->client_cut);
 }
 
 /* Ends all faults: all nodes run and reach each other, and no packet is lost. */

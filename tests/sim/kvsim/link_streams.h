@@ -43,8 +43,7 @@ static void stream_send(struct cluster_stream *s, enum stream_packet_kind kind, 
                         size_t n, uint16_t service)
 {
     struct world *w = s->owner->world;
-    struct sim_hop hop = {s->node, s->peer, CLUSTER_PRIORITY_TRANSFER, !s->is_writer, payload.n};
-    usec_t at = world_hop_fails_at(w, hop) ? USEC_NEVER : world_arrival(w, s->node, s->peer, true);
+    usec_t at = world_arrival(w, s->node, s->peer, /*is_ordered=*/true);
     if (at == USEC_NEVER)
         return;
     struct stream_packet *p = mem_new(sizeof *p);
@@ -75,11 +74,6 @@ static void stream_timeout_tick(struct world_event *ev)
     struct cluster_link *l = ev->a;
     if (!l)
         return;
-    if (world_paused_until(l->world, l->node) != 0) {
-        world_at(l->world, world_paused_until(l->world, l->node) + USEC_SEC, stream_timeout_tick, l,
-                 NULL);
-        return;
-    }
     list_each (&l->streams, x) {
         struct cluster_stream *s = container_of(x, struct cluster_stream, link);
         if (s->is_ended && !s->is_writer)
@@ -176,10 +170,6 @@ static void stream_arrives(struct world_event *ev)
 {
     struct stream_packet *p = ev->a;
     struct cluster_link *l = world_link(ev->b, p->to, p->loop);
-    if (world_paused_until(ev->b, p->to) != 0) {
-        world_at(ev->b, world_requeue_at(ev->b, p->from, p->to), stream_arrives, p, ev->b);
-        return;
-    }
     if (l && p->kind == PACKET_OPEN)
         stream_accept(l, p);
     else if (l)

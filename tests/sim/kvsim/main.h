@@ -1,4 +1,4 @@
-/* The command line of a simulator of whole nodes.  SPDX-License-Identifier: Apache-2.0 */
+/* The command line of a simulator of kv.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
 #include <stdio.h>
@@ -24,7 +24,6 @@ struct sim_main {
     unsigned canary_seed_count; /* each must be detected within so many seeds */
     /* seeds that once found a bug; they run with `--seeds 1 N`.  0 at the end, or NULL */
     const uint64_t *regression_seeds;
-    uint64_t address_seed; /* a seed whose run once depended on addresses; 0: none */
 };
 
 #define FRAGMENT_BLOCKS 20000
@@ -118,8 +117,6 @@ static int sim_main(int argc, char **argv, const struct sim_main *m)
     tally_print(&tally);
     if (!is_single_seed && failed == 0)
         failed += !check_deterministic(m, from);
-    if (!is_single_seed && failed == 0 && from == 1 && m->address_seed)
-        failed += !check_deterministic(m, m->address_seed);
     if (!is_single_seed && failed == 0)
         failed += run_canaries(m, from);
     printf("%u passed, %u failed\n", passed, failed);

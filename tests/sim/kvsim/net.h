@@ -63,12 +63,6 @@ struct net_loop {
     struct arena arena;
     struct rng rng;
     struct world_event *turn; /* scheduled */
-    uint64_t turns;
-    struct list streams, written;         /* of kvsim/stream.h */
-    void (*flush)(struct net_loop *loop); /* sends their output at the end of the turn */
-    void *listener;
-    bool is_stopped;
-    usec_t paused_until; /* in simulated time: no turn before */
     void (*after_turn)(void *arg);
     void *after_turn_arg;
 };
@@ -115,19 +109,14 @@ static bool loop_stall(struct net_loop *l)
     return true;
 }
 
-/* One turn: posted messages, due timers, deferred calls, then the output of streams. */
+/* One turn: posted messages, due timers and deferred calls. */
 static void loop_turn(struct world_event *ev)
 {
     struct net_loop *l = ev->a;
     l->turn = NULL;
-    if (world_now(l->world) < l->paused_until) {
-        loop_schedule(l, l->paused_until + 1 + rng_below(world_rng(l->world), 1000));
-        return;
-    }
     sim_loop_read_clock(l);
     if (loop_stall(l))
         return;
-    l->turns++;
     if (l->before_turn)
         l->before_turn(l->before_turn_arg);
     struct net_message *m = l->message;
@@ -147,8 +136,6 @@ static void loop_turn(struct world_event *ev)
         struct net_defer *d = container_of(x, struct net_defer, link);
         d->fn(d->arg);
     }
-    if (l->flush)
-        l->flush(l);
     l->stalled_until = 0;
     arena_reset(&l->arena);
     if (l->after_turn)
@@ -172,13 +159,6 @@ usec_t net_pace_beat(const struct net_loop *l)
     return l->beat;
 }
 
-bool net_pace_defer_to_tick(struct net_loop *l, struct net_defer *d)
-{
-    (void)l;
-    (void)d;
-    return false;
-}
-
 bool net_pace_defer_batch(struct net_loop *l, struct net_defer *d, usec_t previous_at,
                           usec_t patience)
 {
@@ -199,8 +179,6 @@ static struct net_loop *sim_loop_new(struct world *w, unsigned index, uint64_t s
     l->conf.index = index;
     l->message_tail = &l->message;
     list_init(&l->defers);
-    list_init(&l->streams);
-    list_init(&l->written);
     l->beat = seed % 3 == 0 ? 0 : 4500;
     list_init(&l->batches);
     net_timer_init(&l->batch_timer, batches_run, l);
@@ -234,12 +212,6 @@ usec_t net_loop_turn_usec(const struct net_loop *l)
     return 0; /* work takes no virtual time */
 }
 
-void net_loop_expect_output(struct net_loop *l, size_t bytes)
-{
-    (void)l;
-    (void)bytes;
-}
-
 usec_t net_loop_input_now(struct net_loop *l)
 {
     return sim_clock_at(&l->clock, world_now(l->world));
@@ -261,12 +233,6 @@ usec_t net_loop_time_max(const struct net_loop *l)
     return USEC_NEVER;
 }
 
-usec_t net_loop_to_wall_time(struct net_loop *l, usec_t time)
-{
-    (void)l;
-    return time;
-}
-
 struct arena *net_loop_arena(struct net_loop *l)
 {
     return &l->arena;
@@ -281,11 +247,6 @@ bool net_loop_is_current(const struct net_loop *l)
 {
     (void)l;
     return true; /* one thread, one loop of a node */
-}
-
-void net_loop_stop(struct net_loop *l)
-{
-    l->is_stopped = true;
 }
 
 void net_timer_init(struct net_timer *t, void (*fn)(void *arg, usec_t now), void *arg)
@@ -360,30 +321,6 @@ void net_loop_post(struct net_loop *from, struct net_loop *to, struct net_messag
     loop_schedule(to, world_now(to->world) + 1 + rng_below(world_rng(to->world), 50));
 }
 
-struct sim_reclaim {
-    struct net_message message;
-    struct net_reclaim *item;
-};
-
-static void reclaim_message(struct net_loop *here, struct net_message *message)
-{
-    struct sim_reclaim *r = container_of(message, struct sim_reclaim, message);
-    (void)here;
-    r->item->fn(r->item, r->item->arg);
-    mem_free(r);
-}
-
-/* A node has only this loop, so no reader is left after its turn. */
-void net_loop_reclaim(struct net_loop *l, struct net_reclaim *item,
-                      void (*fn)(struct net_reclaim *item, void *arg), void *arg)
-{
-    struct sim_reclaim *r = mem_new(sizeof *r);
-    item->fn = fn;
-    item->arg = arg;
-    r->item = item;
-    net_loop_post(l, l, &r->message, reclaim_message);
-}
-
 static void job_message(struct net_loop *here, struct net_message *message)
 {
     struct net_worker_job *job = container_of(message, struct net_worker_job, message);
@@ -394,10 +331,6 @@ static void job_message(struct net_loop *here, struct net_message *message)
 static void job_run(struct world_event *ev)
 {
     struct sim_job *j = ev->a;
-    if (world_now(j->job->loop->world) < j->job->loop->paused_until) {
-        j->ev = world_at(j->job->loop->world, j->job->loop->paused_until, job_run, j, NULL);
-        return;
-    }
     list_del(&j->link);
     j->job->is_cancelled = false;
     j->job->work(j->job);

@@ -53,6 +53,4 @@ static void time_tick(struct sim_node *n)
     time_adjust(n);
     n->saved_time = net_loop_time(n->loop);
     n->saved_wall = wall_clock(n);
-    if (n->time.is_settled)
-        n->is_wall_change_unchecked = false;
 }

@@ -23,7 +23,6 @@
 #include "support/kv_disk.h"
 
 #define SIM_STORE_MAX 4
-#define RETRANSMISSION_USEC (200 * USEC_MSEC)
 #define DISK_IDLE_USEC (20 * USEC_MSEC)
 
 struct sim_node {
@@ -32,20 +31,12 @@ struct sim_node {
     uint8_t disk_number;    /* incremented for an empty disk, which has another identity */
     usec_t stalled_until;   /* the disk is idle until then */
     usec_t rows_held_until; /* rows are not written before */
-    usec_t paused_until;    /* its process is paused until then */
-    usec_t healthy_since;   /* it runs and reaches nodes and clients; USEC_NEVER: it does not */
-    usec_t in_touch_since;  /* the time of its last contact with the cluster, or earlier */
-    usec_t direct_at;       /* when it last needed no third node to reach another one */
-    usec_t flagged_until;   /* with CLUSTER_FLAG_INDIRECT */
-    uint32_t flags;         /* the others that it announces */
-    usec_t upgraded_at;     /* until then it sees a member with the previous protocol version */
     bool must_fail_sync;    /* the next sync fails */
     bool is_killed;         /* the process ends, the machine does not */
     struct sim_clock clock;
     int64_t wall_error;            /* of its wall clock, which operators and programs set */
     struct gossip_clock time;      /* its offset to the cluster time */
     usec_t saved_time, saved_wall; /* cluster and wall time of one moment, on disk */
-    bool is_wall_change_unchecked; /* its wall clock was set, and it has not served since */
     struct engine_fs_mem *fs;
     struct engine_fs fs_ops;
     struct engine_mem *mem[SIM_STORE_MAX]; /* rows of each store, in the order of requests */
@@ -63,24 +54,13 @@ struct sim_node {
     uint64_t checked[256];    /* state of a replica at its last check, by its identity */
 };
 
-/* What a firewall, a tunnel or a narrow line does to the links in one direction (filters.h). */
-struct sim_filter {
-    bool drops_new;     /* attempts to connect */
-    bool drops_packets; /* of all connections, if they are larger than `passing_bytes` */
-    size_t passing_bytes;
-    bool drops_gossip;
-    uint64_t bytes_per_sec; /* 0: no limit */
-};
-
 struct seen { /* the first value that was seen for the key (a, b) */
     uint64_t a, b, value;
 };
 
 struct world_app {
     void (*stores)(struct sim_node *n);                      /* between kv_new and kv_start */
-    void (*started)(struct sim_node *n);                     /* after kv_start */
     void (*ended)(struct sim_node *n);                       /* kv is gone, the loop still there */
-    void (*ending)(struct sim_node *n);                      /* before kv is freed */
     void (*check)(struct sim_node *n, struct kv_replica *r); /* each ready replica, after a turn */
 };
 
@@ -95,24 +75,11 @@ struct world {
     bool cut[SIM_NODE_MAX][SIM_NODE_MAX];            /* [from][to], like all such arrays */
     usec_t cut_since[SIM_NODE_MAX][SIM_NODE_MAX];    /* unreachable since */
     usec_t last_arrival[SIM_NODE_MAX][SIM_NODE_MAX]; /* of an ordered packet */
-    usec_t broken_at[SIM_NODE_MAX][SIM_NODE_MAX];    /* earlier packets are lost */
-    uint64_t sent_count[SIM_NODE_MAX][SIM_NODE_MAX], arrived_count[SIM_NODE_MAX][SIM_NODE_MAX];
-    usec_t lag[SIM_NODE_MAX][SIM_NODE_MAX];            /* a slow link */
-    uint32_t tcp_loss_ppm[SIM_NODE_MAX][SIM_NODE_MAX]; /* such packets are sent again */
-    struct sim_filter filter[SIM_NODE_MAX][SIM_NODE_MAX];
-    usec_t false_death_until[SIM_NODE_MAX][SIM_NODE_MAX]; /* [i][k]: i takes k for dead */
-    usec_t slow_until;                /* leaders may be slow, so that a CONNECT times out */
-    bool client_cut[SIM_NODE_MAX][2]; /* between clients and this node: 0 to it, 1 from it */
-    bool is_indirect;                 /* members that are reached through a third node are alive */
-    bool survives_cuts; /* client connections survive a partition: delayed data arrives after it */
+    uint64_t packet_count;                /* on their way so far, without those of streams */
     uint32_t loss_ppm, dup_ppm, slow_ppm; /* of packets between nodes */
     uint32_t stall_ppm;                   /* pauses of a process per million turns */
-    usec_t heals_at;                      /* the last failure of one node is over by then */
-    usec_t cleared_at;                    /* when faults last ended */
-    usec_t resumed_at;                    /* the last time when a paused process continued */
     bool is_chaos, is_over;               /* is_chaos: the phase with faults is running */
     bool is_idle;                         /* no load: disks are checked rarely */
-    unsigned check_turns; /* replicas are checked after every so many turns; 0: after each */
     size_t snapshot_bytes_per_sec, snapshot_part_bytes; /* of snapshots; 0: as usual */
     usec_t row_hold_max; /* rows are held back for at most this long */
     usec_t hibernate;    /* idle time after which a range hibernates; USEC_NEVER: it does not */
@@ -123,7 +90,6 @@ struct world {
     const char *failed; /* the first failure; NULL: none */
     bool is_verbose;
     unsigned canary; /* 0, or the injected fault: failures are not printed then */
-    bool is_fifo; /* as over TCP: packets between two nodes keep their order and are not doubled */
 };
 
 static void fail(struct world *w, const char *why)
@@ -194,18 +160,12 @@ static struct cluster_link *world_link(struct world *w, unsigned node, uint32_t 
 
 static usec_t world_arrival(struct world *w, unsigned from, unsigned to, bool is_ordered)
 {
-    is_ordered = is_ordered || w->is_fifo;
-    if ((w->cut[from][to] && !w->is_fifo) || !w->node[to].is_up ||
-        (!is_ordered && rng_chance(&w->rng, w->loss_ppm)))
+    if (w->cut[from][to] || !w->node[to].is_up || (!is_ordered && rng_chance(&w->rng, w->loss_ppm)))
         return USEC_NEVER;
-    usec_t at = w->now + 50 + rng_below(&w->rng, 500) + w->lag[from][to];
+    usec_t at = w->now + 50 + rng_below(&w->rng, 500);
     if (rng_chance(&w->rng, w->slow_ppm))
         at += rng_below(&w->rng, 100 * USEC_MSEC);
-    /* The data behind a lost packet go with its retransmission. */
-    if (w->tcp_loss_ppm[from][to] > 0 && w->last_arrival[from][to] < at)
-        for (usec_t wait = RETRANSMISSION_USEC;
-             wait < 2 * USEC_SEC && rng_chance(&w->rng, w->tcp_loss_ppm[from][to]); wait *= 2)
-            at += wait;
+    w->packet_count += !is_ordered;
     if (is_ordered) {
         at = at > w->last_arrival[from][to] ? at : w->last_arrival[from][to] + 1;
         w->last_arrival[from][to] = at;
@@ -213,51 +173,15 @@ static usec_t world_arrival(struct world *w, unsigned from, unsigned to, bool is
     return at;
 }
 
-static uint64_t world_next_seq(struct world *w, unsigned from, unsigned to)
+static usec_t world_stalled_until(const struct world *w, unsigned node)
 {
-    return w->sent_count[from][to]++;
-}
-
-/* Packets in flight during a partition: TCP retries for a while, then the connection breaks, and
- * its data is lost. Delayed packets keep their order. */
-static usec_t world_retry_at(struct world *w, unsigned from, unsigned to, usec_t sent, uint64_t seq)
-{
-    if (w->node[to].is_up && w->node[to].loop->stalled_until > w->now)
-        return w->node[to].loop->stalled_until;
-    if (!w->is_fifo || w->is_over)
-        return 0;
-    if (world_paused_until(w, to) != 0) /* its kernel accepts it */
-        return world_paused_until(w, to) + 1;
-    if (w->cut[from][to] && w->now > sent + 3 * USEC_SEC)
-        w->broken_at[from][to] = w->broken_at[to][from] = w->now;
-    if (w->cut[from][to] && sent > w->broken_at[from][to])
-        return w->now + 50 * USEC_MSEC;
-    if (seq != w->arrived_count[from][to])
-        return w->now + USEC_MSEC;
-    w->arrived_count[from][to]++;
-    return sent <= w->broken_at[from][to] ? USEC_NEVER : 0;
-}
-
-static bool world_is_upgraded(const struct world *w, unsigned node)
-{
-    return w->now >= w->node[node].upgraded_at;
-}
-
-static usec_t world_paused_until(const struct world *w, unsigned node)
-{
-    return w->now < w->node[node].paused_until ? w->node[node].paused_until : 0;
-}
-
-static usec_t world_requeue_at(struct world *w, unsigned from, unsigned to)
-{
-    usec_t at = world_paused_until(w, to) + 1;
-    w->last_arrival[from][to] = at > w->last_arrival[from][to] ? at : w->last_arrival[from][to] + 1;
-    return w->last_arrival[from][to];
+    const struct sim_node *n = &w->node[node];
+    return n->is_up && n->loop->stalled_until > w->now ? n->loop->stalled_until : 0;
 }
 
 static bool world_is_doubled(struct world *w)
 {
-    return !w->is_fifo && rng_chance(&w->rng, w->dup_ppm);
+    return rng_chance(&w->rng, w->dup_ppm);
 }
 
 struct row_update {
@@ -280,17 +204,17 @@ static void row_update_refresh(struct row_update *s, const struct sim_node *from
         buf_put_str(&s->value, row->value);
 }
 
-#include "sim/kvsim/filters.h"
-#include "sim/kvsim/links.h"
+static bool is_linked(const struct world *w, unsigned i, unsigned k)
+{
+    return w->node[i].is_up && w->node[k].is_up && !w->cut[i][k] && !w->cut[k][i];
+}
 
 static void row_update_arrives(struct world_event *ev)
 {
     struct row_update *s = ev->a;
     struct world *w = ev->b;
     struct sim_node *n = &w->node[s->to], *from = &w->node[s->from];
-    if (from->is_up && from->boot_id == s->boot_id && s->to != s->from &&
-        ((w->cut[s->from][s->to] && !can_reach(w, s->from, s->to)) ||
-         world_paused_until(w, s->to) != 0)) {
+    if (from->is_up && from->boot_id == s->boot_id && s->to != s->from && w->cut[s->from][s->to]) {
         s->was_held = true;
         world_at(w, w->now + USEC_SEC, row_update_arrives, s, w); /* gossip retries later */
         return;
@@ -327,17 +251,14 @@ static void world_row_put(struct world *w, unsigned node, uint8_t space, struct 
 
 static void time_tick(struct sim_node *n);
 
-/* The failure detector of all nodes: notices lost links after 3 s, and false deaths at once. */
+/* The failure detector of all nodes: notices lost links after 3 s. */
 static void members_tick(struct world_event *ev)
 {
     struct world *w = ev->b;
     for (unsigned i = 0; i < w->node_count; i++)
         for (unsigned k = 0; k < w->node_count; k++) {
             struct sim_node *n = &w->node[i];
-            if (world_paused_until(w, i) != 0)
-                continue;
-            bool is_false_death = i != k && w->now < w->false_death_until[i][k];
-            bool is_reachable = can_reach(w, i, k) && !is_false_death;
+            bool is_reachable = i == k || is_linked(w, i, k);
             if (is_reachable)
                 w->cut_since[i][k] = 0;
             else if (w->cut_since[i][k] == 0)
@@ -369,8 +290,7 @@ static void members_tick(struct world_event *ev)
                             cluster_view_set_row(&n->cluster_view, k, row->space, row->key,
                                                  &row->value);
                     }
-            } else if (!is_reachable && is_live &&
-                       (is_false_death || w->now > w->cut_since[i][k] + 3 * USEC_SEC)) {
+            } else if (!is_reachable && is_live && w->now > w->cut_since[i][k] + 3 * USEC_SEC) {
                 m->state = CLUSTER_ST_DEAD;
                 m->since = sim_clock_at(&n->clock, w->now);
                 cluster_view_emit(&n->cluster_view,
@@ -378,11 +298,9 @@ static void members_tick(struct world_event *ev)
                 cluster_view_drop_rows(&n->cluster_view, k);
             }
         }
-    for (unsigned i = 0; i < w->node_count; i++) {
-        indirect_flags_update(w, i);
-        if (w->node[i].is_up && world_paused_until(w, i) == 0)
+    for (unsigned i = 0; i < w->node_count; i++)
+        if (w->node[i].is_up)
             time_tick(&w->node[i]);
-    }
     if (!w->is_over)
         world_at(w, w->now + 500 * USEC_MSEC, members_tick, NULL, w);
 }
@@ -504,16 +422,15 @@ static void disk_wake(struct sim_node *n)
         disk_schedule(n, w->now + 100 + rng_below(&w->rng, w->is_idle ? 100000 : 3000), false);
 }
 
-/* Does the pending disk work of a node, unless its disk stalls or its process is paused. */
+/* Does the pending disk work of a node, unless its disk stalls. */
 static void disk_turn(struct world_event *ev)
 {
     struct sim_node *n = ev->a;
     struct world *w = n->cluster_view.world;
     bool has_more = true;
     n->disk = NULL;
-    if (w->now < n->stalled_until || w->now < n->paused_until) {
-        usec_t at = n->stalled_until > n->paused_until ? n->stalled_until : n->paused_until;
-        disk_schedule(n, at, false);
+    if (w->now < n->stalled_until) {
+        disk_schedule(n, n->stalled_until, false);
         return;
     }
     if (n->must_fail_sync && disk_fail_sync(n))
@@ -599,8 +516,6 @@ static void node_up(struct world *w, unsigned i)
     disk_schedule(n, w->now + 100, false);
     n->cluster_view.member[i].since = n->loop->now;
     world_at(w, w->now + USEC_SEC, stream_timeout_tick, &n->link, NULL)->u = n->boot_id;
-    if (w->app->started)
-        w->app->started(n);
 }
 
 static void cluster_view_deinit(struct cluster_view *s)
@@ -620,28 +535,10 @@ static void link_deinit(struct cluster_link *l)
     for (struct list *x; (x = list_pop_front(&l->calls));) {
         struct sim_call *c = container_of(x, struct sim_call, link);
         world_cancel(l->world, c->timeout);
-        world_cancel(l->world, c->hedge);
-        buf_deinit(&c->payload);
         mem_free(c);
     }
     for (struct list *x; (x = list_pop_front(&l->streams));)
         mem_free(container_of(x, struct cluster_stream, link));
-}
-
-static void node_resumes(struct world_event *ev)
-{
-    struct world *w = ev->b;
-    const struct sim_node *n = &w->node[ev->u];
-    if (n->is_up && n->paused_until <= w->now)
-        sim_loop_read_clock(n->loop);
-}
-
-/* The process is paused, as with SIGSTOP. Data that is sent to it waits in its kernel. */
-static inline void node_pause(struct world *w, unsigned i, usec_t lasts)
-{
-    struct sim_node *n = &w->node[i];
-    n->paused_until = n->loop->paused_until = w->resumed_at = w->now + lasts;
-    world_at(w, n->paused_until, node_resumes, NULL, w)->u = i;
 }
 
 /* Stops a node.  Unless is_clean, it loses power, and with it any part of its unsynced data. */
@@ -657,8 +554,6 @@ static void node_down(struct world *w, unsigned i, bool is_clean)
     n->loop->after_turn = NULL;
     atomic_store(&n->kv->is_stopping, true);
     sim_worker_cancel(&n->worker);
-    if (w->app->ending)
-        w->app->ending(n);
     n->kv = kv_free(n->kv);
     if (w->app->ended)
         w->app->ended(n);
@@ -666,7 +561,6 @@ static void node_down(struct world *w, unsigned i, bool is_clean)
     cluster_view_deinit(&n->cluster_view);
     sim_loop_free(n->loop);
     n->is_up = false;
-    n->paused_until = 0;
     if (!is_clean) {
         if (n->is_killed)
             engine_fs_mem_kill(n->fs);
@@ -730,8 +624,6 @@ static void world_destroy(struct world *w)
         if (ev->fn == packet_arrives || ev->fn == reply_arrives || ev->fn == stream_arrives ||
             ev->fn == row_update_arrives)
             ev->fn(ev);
-        if (ev->fn == loop_turn && ev->a)
-            ((struct net_loop *)ev->a)->turn = NULL; /* of clients: it outlives its world */
         mem_free(ev);
     }
     heap_deinit(&w->events);

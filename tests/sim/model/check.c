@@ -91,7 +91,7 @@ bool check_is_known(const char *kind)
 
 void check_history(struct history *h, struct check_result *out)
 {
-    struct model m = {.history = h, .result = out};
+    struct model m = {.history = h, .result = out, .recovery_usec = MODEL_RECOVERY_USEC};
     *out = (struct check_result){0};
     model_read(&m);
     abandoned_derive(&m);
@@ -104,6 +104,7 @@ void check_history(struct history *h, struct check_result *out)
     check_order(&m);
     check_groups(&m);
     check_retained(&m);
+    check_service(&m);
 
     map_deinit(&m.index);
     arena_deinit(&m.arena);

@@ -5,6 +5,15 @@
 /* For any answer while nothing fails. */
 #define ANSWER_USEC_MAX (5 * USEC_SEC)
 
+/* OPERATE, "A node is sick": the others go on without it. A lost packet or a slow disk is not yet a symptom. */
+#define ANSWER_USEC_MAX_AFTER_CURE USEC_SEC
+
+#define BUSY_USEC (2 * USEC_SEC)
+#define BUSY_PACKETS 60 /* in that time, and the next second */
+
+#define RETURN_USEC (5 * USEC_SEC) /* from the end of a fault until the nodes have noticed */
+#define SESSION_TAKEN_OVER 0x8E
+
 /* LIMITS, "How long a publish waits". */
 #define ANSWER_USEC_MAX_IN_FAILURE (30 * USEC_SEC)
 
@@ -26,15 +35,6 @@ static const char *circumstances(const struct model *m, const char *rule, struct
     return out;
 }
 
-static bool has_other_writer(const struct message *msg)
-{
-    array_each (other, msg->topic->messages)
-        if (other->line->retain && other->connection->client != msg->connection->client &&
-            spans_meet(other->effect, msg->effect))
-            return true;
-    return false;
-}
-
 /* What the connection may have been busy with when another node failed. */
 static const char *open_retained_kind(const struct model *m, const struct connection *c)
 {
@@ -45,26 +45,84 @@ static const char *open_retained_kind(const struct model *m, const struct connec
             continue;
         if (msg->line->qos == 0)
             return "disconnected: retained QoS 0, another node fails";
-        if (has_other_writer(msg))
+        if (has_rival(msg, msg->effect))
             return "disconnected: two writers, another node fails";
     }
     return NULL;
+}
+
+/* CLIENTS, "When a node fails": a passing failure closes the connection, and is never a refusal or a reason
+ * to stop. */
+static void check_reason(struct model *m, const struct connection *c)
+{
+    if (c->code == SESSION_TAKEN_OVER || (c->code != 0 && !c->session))
+        model_report(m, c->ended_at,
+                     c->session ? "disconnected: by an older connection" : "refused: for good",
+                     "node %u ends connection %u of %s with code 0x%02X", c->connect->node,
+                     c->connect->connection, c->client->name, c->code);
+}
+
+/* A packet of a new connection may wait for the will or the messages of the previous one. */
+static bool may_wait_for_previous(const struct model *m, const struct connection *c,
+                                  struct span wait)
+{
+    const struct connection *early = c->previous;
+    return early && wait.from <= usec_add(c->accepted_at, ANSWER_USEC_MAX_IN_FAILURE) &&
+           (may_be_throttled(c) || has_open_requests(early) || !early->session ||
+            is_concerned(m, early->connect->node, life_of(early)));
+}
+
+/* GUARANTEES, "Overload": publishers wait while they offer more than the stores finish. */
+static bool is_busy(const struct model *m, const struct history_line *sent, usec_t until)
+{
+    const struct history_line *line = sent, *end = m->history->line + m->history->count;
+    size_t count = 0;
+    while (line > m->history->line && line[-1].at + BUSY_USEC > sent->at)
+        line--;
+    for (; line < end && line->at <= until; line++)
+        count += line->kind == HISTORY_CONNECT || line->kind == HISTORY_PUBLISH;
+    return count > BUSY_PACKETS;
+}
+
+static bool is_slow(const struct model *m, const struct connection *c,
+                    const struct history_line *sent, struct span wait)
+{
+    return wait.until - wait.from > ANSWER_USEC_MAX_AFTER_CURE && !sent->retain &&
+           cured_fault(m, c->connect->node, wait) && !may_wait_for_previous(m, c, wait) &&
+           !is_busy(m, sent, wait.from + ANSWER_USEC_MAX_AFTER_CURE);
+}
+
+static bool has_just_recovered(const struct model *m, usec_t at)
+{
+    array_each (f, m->faults)
+        if (span_has((struct span){f->ended_at, usec_add(f->ended_at, RETURN_USEC)}, at))
+            return true;
+    return false;
 }
 
 static void check_end(struct model *m, const struct connection *c)
 {
     struct span end = {c->ended_at, c->ended_at};
     char kind[CHECK_KIND_MAX];
-    if (c->ending != ENDING_BROKEN || c->disconnect || c->has_stalled || may_be_taken_over(c) ||
-        is_concerned(m, c->connect->node, (struct span){c->connect->at, c->ended_at}))
+    if (c->ending != ENDING_BROKEN || c->disconnect || c->has_stalled || may_be_taken_over(c))
         return;
+    if (is_concerned(m, c->connect->node, end)) {
+        check_reason(m, c);
+        return;
+    }
 
     /* GUARANTEES, "The rule": "If the queue of a clean session reaches its limit [...] the broker
      * disconnects it with a reason." */
     if (m->queue_limit != 0 && !is_persistent(c) && c->client->drops.count > 0)
         return;
 
+    bool is_half_broken = has_fault_named(m, "delay", end) || has_fault_named(m, "lossy", end);
     const char *special = is_healthy(m, end) ? NULL : open_retained_kind(m, c);
+    if (c->session && !is_persistent(c) && has_just_recovered(m, c->ended_at))
+        special = "disconnected: when another node returns";
+    if (!c->session && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX && is_half_broken &&
+        !cured_fault(m, c->connect->node, life_of(c)))
+        special = "refused: another node is half broken";
     if (!c->session && c->previous && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX &&
         (is_healthy(m, end) || has_open_requests(c->previous)))
         special = "refused: behind its previous connection";
@@ -86,14 +144,16 @@ static void check_wait(struct model *m, const struct connection *c, const struct
     wait.from = usec_min(wait.from, wait.until);
     char kind[CHECK_KIND_MAX];
     usec_t usec = wait.until - wait.from;
-    if (usec <= ANSWER_USEC_MAX || c->has_stalled || is_concerned(m, c->connect->node, wait))
+    usec_t limit = is_healthy(m, wait) ? ANSWER_USEC_MAX : ANSWER_USEC_MAX_IN_FAILURE;
+    if (c->has_stalled || is_concerned(m, c->connect->node, wait))
         return;
-    if (usec <= ANSWER_USEC_MAX_IN_FAILURE && !is_healthy(m, wait))
+    if (usec <= limit && !is_slow(m, c, sent, wait))
         return;
 
-    (void)circumstances(m, "held up", wait, kind);
+    (void)circumstances(m, usec <= limit ? "slow" : "held up", wait, kind);
     array_each (msg, m->messages)
-        if (msg->line->message == sent->message && sent->retain && has_other_writer(msg))
+        if (msg->connection == c && msg->line <= sent && msg->line->retain &&
+            msg->line->at + ANSWER_USEC_MAX > sent->at && has_rival(msg, msg->effect))
             str_copy(kind, sizeof kind, STR("held up: two writers"));
     model_report(m, wait.until, kind, "%s waits %.1f s for the answer to its packet of %.6f",
                  c->client->name, (double)usec / 1e6, (double)sent->at / 1e6);
@@ -103,18 +163,21 @@ static void check_request(struct model *m, const struct connection *c, const str
 {
     struct span wait = {r->line->at, r->answered_at};
     char kind[CHECK_KIND_MAX];
-    if (r->code < 0x80 || is_concerned(m, c->connect->node, wait))
+    bool is_at_failure = is_concerned(m, c->connect->node, wait);
+
+    /* CLIENTS, "When a node fails": only the publish of a clean session is refused for a passing failure. */
+    if (r->code < 0x80 || (is_at_failure && r->line->kind == HISTORY_PUBLISH && !is_persistent(c)))
         return;
 
-    model_report(m, r->answered_at, circumstances(m, "refused", wait, kind),
+    model_report(m, r->answered_at,
+                 is_at_failure ? "refused: for good" : circumstances(m, "refused", wait, kind),
                  "%s gets code 0x%02X for %s", c->client->name, r->code, r->line->topic);
 }
 
 static void check_stranded(struct model *m, const struct connection *c)
 {
     array_each (f, m->faults) {
-        if (!str_eq(str_of(f->line->name), STR("isolate")) ||
-            f->line->nodes != 1u << (c->connect->node - 1))
+        if (!fault_is(f, "isolate") || f->line->nodes != 1u << (c->connect->node - 1))
             continue;
 
         usec_t due_at = usec_add(usec_max(f->line->at, c->accepted_at), STRANDED_USEC_MAX);
@@ -125,15 +188,34 @@ static void check_stranded(struct model *m, const struct connection *c)
     }
 }
 
+/* MQTT-3.1.4-3. LIMITS, "Links that fail": a node that is cut off may still have the client, but a third node
+ * relays for a single link. */
+static void check_alone(struct model *m, const struct connection *c)
+{
+    struct span when = {c->ended_at, c->alive->at};
+    const struct fault *f = only_fault(m, when);
+    char kind[CHECK_KIND_MAX];
+    bool may_be_cut_off = false;
+    for (const struct connection *x = c; x && x->connect->at < when.until; x = x->next)
+        may_be_cut_off |= is_concerned(m, x->connect->node, when);
+    if (may_be_cut_off && !(f && fault_is(f, "cut")))
+        return;
+    model_report(m, when.until, circumstances(m, "two connections", when, kind),
+                 "connection %u of %s is still served", c->connect->connection, c->client->name);
+}
+
 void check_connections(struct model *m)
 {
     array_each (c, m->connections) {
         m->focus = (struct focus){.client = c->client};
         check_end(m, c);
-        usec_t grace = c->previous ? PREVIOUS_USEC_MAX : 0;
+        bool is_free =
+            cured_fault(m, c->connect->node, (struct span){c->connect->at, c->accepted_at}) &&
+            !may_wait_for_previous(m, c, life_of(c));
+        usec_t grace = c->previous && !is_free ? PREVIOUS_USEC_MAX : 0;
         check_wait(m, c, c->connect, (struct span){c->connect->at + grace, c->accepted_at});
 
-        usec_t before_at = 0;
+        usec_t before_at = c->accepted_at;
         array_each (r, c->requests) {
             check_wait(m, c, r->line,
                        (struct span){usec_max(r->line->at, before_at), r->answered_at});
@@ -141,5 +223,7 @@ void check_connections(struct model *m)
             before_at = r->all_answered_at;
         }
         check_stranded(m, c);
+        if (c->alive)
+            check_alone(m, c);
     }
 }

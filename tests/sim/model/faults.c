@@ -1,15 +1,44 @@
 /* When the cluster was healthy, and whom a fault concerns.  SPDX-License-Identifier: Apache-2.0 */
 #include "sim/model/model.h"
 
-static struct span span_of(const struct fault *f)
+struct span fault_span(const struct model *m, const struct fault *f)
 {
-    return (struct span){f->line->at, usec_add(f->ended_at, MODEL_RECOVERY_USEC)};
+    return (struct span){f->line->at, usec_add(f->ended_at, m->recovery_usec)};
+}
+
+const struct fault *only_fault(const struct model *m, struct span s)
+{
+    const struct fault *found = NULL;
+    array_each (f, m->faults) {
+        if (!spans_meet(fault_span(m, f), s))
+            continue;
+        if (found)
+            return NULL;
+        found = f;
+    }
+    return found;
+}
+
+/* OPERATE, "A node is sick", has the time that each symptom takes to show. The handover needs some more. */
+static usec_t cure_usec(const struct fault *f)
+{
+    if (fault_is(f, "disk-hangs"))
+        return 5 * USEC_SEC;
+    return fault_is(f, "slow-disk") ? 15 * USEC_SEC : 35 * USEC_SEC;
+}
+
+const struct fault *cured_fault(const struct model *m, uint32_t node, struct span s)
+{
+    const struct fault *f = only_fault(m, s);
+    if (!f || (f->line->nodes >> (node - 1) & 1))
+        return NULL;
+    return span_covers((struct span){f->line->at + cure_usec(f), f->ended_at}, s) ? f : NULL;
 }
 
 bool is_healthy(const struct model *m, struct span s)
 {
     array_each (f, m->faults)
-        if (spans_meet(span_of(f), s))
+        if (spans_meet(fault_span(m, f), s))
             return false;
     return true;
 }
@@ -20,7 +49,7 @@ bool is_concerned(const struct model *m, uint32_t node, struct span s)
 {
     uint32_t failed = 0;
     array_each (f, m->faults) {
-        if (!spans_meet(span_of(f), s))
+        if (f->line->nodes == 0 || !spans_meet(fault_span(m, f), s))
             continue;
         if ((f->line->nodes >> (node - 1) & 1) || (failed != 0 && failed != f->line->nodes))
             return true;
@@ -32,7 +61,7 @@ bool is_concerned(const struct model *m, uint32_t node, struct span s)
 bool has_fault_named(const struct model *m, const char *name, struct span s)
 {
     array_each (f, m->faults)
-        if (spans_meet(span_of(f), s) && str_eq(str_of(f->line->name), str_of(name)))
+        if (spans_meet(fault_span(m, f), s) && fault_is(f, name))
             return true;
     return false;
 }

@@ -2,6 +2,9 @@
  * order of each publisher.  SPDX-License-Identifier: Apache-2.0 */
 #include "sim/model/model.h"
 
+/* CLIENTS, "Messages in flight". */
+#define WINDOW_MAX 1024
+
 static bool is_queue(const struct group *g)
 {
     return g->declared_at != USEC_NEVER;
@@ -47,14 +50,35 @@ static bool may_stay_with_member(const struct group *g, const struct message *ms
     return false;
 }
 
-/* GUARANTEES, "A message that keeps failing": it waits up to minutes after several returns. Each end of a
- * member's connection may be one. */
-static bool may_wait_after_failures(const struct group *g, const struct message *msg, usec_t at)
+/* Tells whether the connection has a message then that it has not acknowledged. */
+static bool is_working(const struct connection *c, usec_t at)
+{
+    array_each (d, c->deliveries)
+        if (d->line->qos > 0 && d->line->at <= at && at < d->acknowledged_at)
+            return true;
+    return false;
+}
+
+static bool is_member(const struct group *g, const struct connection *c)
+{
+    array_each (sub, g->members)
+        if (sub->connection->client == c->client && spans_meet(sub->possible, life_of(c)))
+            return true;
+    return false;
+}
+
+/* GUARANTEES, "A message that keeps failing": it waits up to minutes after several returns. A member may
+ * return a message that it has not read, unless it was idle and has left in order. */
+static bool may_wait_after_failures(const struct model *m, const struct group *g,
+                                    const struct message *msg, usec_t at)
 {
     unsigned count = 0;
-    array_each (sub, g->members)
-        for (const struct connection *c = sub->connection; c && c->connect->at < at; c = c->next)
-            count += c->ended_at >= msg->effect.from && c->ended_at < at;
+    array_each (c, m->connections) {
+        if (c->ended_at < msg->effect.from || c->ended_at >= at || !is_member(g, c))
+            continue;
+        count += c->ending != ENDING_CLOSED || c->has_stalled || is_working(c, c->ended_at) ||
+                 c->ended_at < usec_add(c->accepted_at, MODEL_PROMPT_USEC);
+    }
     return count > 3;
 }
 
@@ -63,10 +87,23 @@ static bool has_reader_at(const struct group *g, const struct message *msg, usec
     array_each (sub, g->members) {
         const struct connection *c = connection_at(sub->connection->client, at);
         if (sub->line->qos > 0 && span_has(sub->certain, at) && c &&
-            c->accepted_at + 10 * USEC_SEC < at && !may_be_too_large(msg, c->client))
+            c->accepted_at + 10 * USEC_SEC < at && !may_be_too_large(msg, c->client) &&
+            !is_working(c, at))
             return true;
     }
     return false;
+}
+
+/* GUARANTEES, "Shared subscriptions": "A member that hangs holds only its window." */
+static uint64_t held_max(const struct model *m, const struct group *g, usec_t at)
+{
+    uint64_t count = 0;
+    array_each (client, m->clients) {
+        const struct connection *c = connection_at(client, at);
+        if (c && is_member(g, c) && is_working(c, at))
+            count += c->connect->limit > 0 ? c->connect->limit : WINDOW_MAX;
+    }
+    return count;
 }
 
 static bool is_finished(const struct group *g, const struct message *msg)
@@ -77,7 +114,21 @@ static bool is_finished(const struct group *g, const struct message *msg)
     return false;
 }
 
-static void check_due(struct model *m, const struct group *g, const struct message *msg)
+static bool has_only_members_away(const struct model *m, const struct group *g,
+                                  const struct message *msg)
+{
+    array_each (sub, g->members) {
+        const struct connection *c = sub->connection;
+        if (sub->line->qos > 0 && span_covers(sub->certain, msg->effect) &&
+            (is_persistent(c) || !is_concerned(m, c->connect->node, msg->effect)))
+            return false;
+    }
+    return true;
+}
+
+/* held_count: of the unfinished messages so far that members may hold. */
+static void check_due(struct model *m, const struct group *g, const struct message *msg,
+                      uint64_t *held_count)
 {
     /* QUEUES: "It exists without readers", and "stores messages of every QoS". */
     usec_t kept = is_queue(g) ? USEC_NEVER : kept_until(g, msg->effect.from);
@@ -97,12 +148,45 @@ static void check_due(struct model *m, const struct group *g, const struct messa
     /* QUEUES, "Reading": "A reader with QoS 0 empties the queue if no session subscribes with QoS 1." */
     bool may_be_emptied = is_queue(g) && has_member_with_qos(g, 0, (struct span){0, last->at});
     if (may_be_emptied || may_have_expired(msg, last->at) ||
-        may_stay_with_member(g, msg, last->at) || may_wait_after_failures(g, msg, last->at))
+        may_stay_with_member(g, msg, last->at) || may_wait_after_failures(m, g, msg, last->at))
         return;
+    if (*held_count < held_max(m, g, last->at)) {
+        ++*held_count;
+        return;
+    }
 
-    model_report(m, last->at,
-                 is_last_word(msg) ? "missing: sent before DISCONNECT" : "missing: group",
-                 "no member of %s finishes message %u", g->name, msg->line->message);
+    const char *kind = "missing: group";
+    if (is_last_word(msg))
+        kind = "missing: sent before DISCONNECT";
+    else if (!is_queue(g) && has_only_members_away(m, g, msg))
+        kind = "missing: group, clean members at a failed node";
+    model_report(m, last->at, kind, "no member of %s finishes message %u", g->name,
+                 msg->line->message);
+}
+
+/* A member that lowers its QoS keeps the messages that it has taken. */
+static bool may_have_had_qos(const struct delivery *d, usec_t from)
+{
+    array_each (sub, d->connection->client->subscriptions)
+        if (sub->group == d->group && sub->line->qos > 0 &&
+            spans_meet(sub->possible, (struct span){from, d->line->at}))
+            return true;
+    return false;
+}
+
+/* GUARANTEES, "Shared subscriptions": "A member with QoS 0 gets no queued message while any session
+ * subscribes with QoS 1 or 2, connected or not." */
+static void check_visitors(struct model *m, const struct group *g, const struct message *msg)
+{
+    array_each (d, msg->deliveries) {
+        if (d->group != g || d->line->qos > 0 || msg->line->qos == 0)
+            continue;
+        usec_t from = usec_until(MODEL_PROMPT_USEC, msg->effect.from);
+        if (kept_until(g, from) >= d->line->at && !may_have_had_qos(d, from))
+            model_report(m, d->line->at, "wrong options: job for a member with QoS 0",
+                         "%s takes message %u from %s", d->line->client, msg->line->message,
+                         g->name);
+    }
 }
 
 /* Tells whether the node has certainly got the acknowledgement, and has had the time to store it. */
@@ -201,11 +285,13 @@ static void check_lanes(struct model *m, const struct group *g)
 void check_groups(struct model *m)
 {
     array_each (g, m->groups) {
+        uint64_t held_count = 0;
         array_each (msg, m->messages) {
             if (!filter_matches(g->filter, msg->topic->name))
                 continue;
             m->focus = (struct focus){.topic = msg->topic, .group = g};
-            check_due(m, g, msg);
+            check_due(m, g, msg, &held_count);
+            check_visitors(m, g, msg);
             check_repetitions(m, g, msg);
         }
         m->focus = (struct focus){.group = g};

@@ -30,6 +30,29 @@ bool may_be_late(const struct model *m, const struct message *msg)
            is_concerned(m, c->connect->node, (struct span){msg->line->at, c->ended_at});
 }
 
+/* ARCHITECTURE, "Late messages": after a hang, a node drops the unacknowledged messages of clients that have
+ * moved. It lists the cases in which one still comes late. */
+bool is_left_behind(const struct model *m, const struct message *msg)
+{
+    const struct connection *c = msg->connection, *next = c->next;
+    const struct fault *f = only_fault(m, (struct span){msg->line->at, next_quiet(m, c->ended_at)});
+    if (!f || !fault_is(f, "pause") || !next || is_will(msg) || msg->line->retain)
+        return false;
+
+    bool is_unread = f->line->nodes == 1u << (c->connect->node - 1) && f->line->at < msg->line->at;
+    return is_unread && usec_add(c->accepted_at, MODEL_PROMPT_USEC) < f->line->at &&
+           usec_add(next->accepted_at, MODEL_PROMPT_USEC) < f->ended_at;
+}
+
+bool has_rival(const struct message *msg, struct span s)
+{
+    array_each (other, msg->topic->messages)
+        if (other->line->retain && other->connection->client != msg->connection->client &&
+            spans_meet(other->effect, s))
+            return true;
+    return false;
+}
+
 /* A client that stays, or that leaves with DISCONNECT, has given the node all that it has sent before. */
 static bool has_reached_node(const struct message *msg, usec_t settled)
 {
@@ -118,6 +141,27 @@ static bool may_be_copy(const struct delivery *d)
     return false;
 }
 
+/* MQTT 5, section 3.3.1.3: without Retain As Published, only a message for a SUBSCRIBE has RETAIN. */
+static usec_t asked_at(const struct delivery *d)
+{
+    const struct connection *first = d->connection; /* of its session */
+    usec_t at = USEC_NEVER;
+    if (!d->may_be_copy || !d->line->retain || d->line->dup || !d->message)
+        return at;
+
+    while (first->previous && (first->is_present || !first->session))
+        first = first->previous;
+    array_each (sub, d->connection->client->subscriptions) {
+        if (sub->line < first->connect || sub->line > d->line ||
+            !filter_matches(sub->filter, d->line->topic))
+            continue;
+        if (sub->line->as_published)
+            return USEC_NEVER;
+        at = usec_min(at, sub->line->at);
+    }
+    return at;
+}
+
 void messages_derive(struct model *m)
 {
     array_each (msg, m->messages) {
@@ -131,5 +175,6 @@ void messages_derive(struct model *m)
         array_each (d, c->deliveries) {
             d->group = group_of(d);
             d->may_be_copy = may_be_copy(d);
+            d->asked_at = asked_at(d);
         }
 }

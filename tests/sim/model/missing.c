@@ -37,6 +37,34 @@ static struct span binding_span(const struct subscription *sub)
     return span;
 }
 
+/* GUARANTEES, "The rule": "A connected client sees no gap", also not behind the retained message that it has
+ * got for its only SUBSCRIBE. */
+static bool follows_copy(const struct subscription *sub, const struct message *msg)
+{
+    if (!msg->line->retain || sub->line->at > msg->effect.until)
+        return false;
+
+    array_each (early, msg->topic->messages) {
+        if (early->line >= msg->line || early->connection != msg->connection || is_will(early))
+            continue;
+        array_each (d, early->deliveries)
+            if (d->connection == sub->connection && d->asked_at == sub->line->at)
+                return !has_rival(msg, (struct span){early->effect.from, msg->effect.until});
+    }
+    return false;
+}
+
+/* Tells whether the subscription has certainly begun when the message takes effect. DIFFERENCES, "From
+ * mosquitto": it does so "in order with the other packets of its client". */
+static bool has_begun_for(const struct subscription *sub, const struct message *msg)
+{
+    if (sub->certain.from <= msg->effect.from)
+        return true;
+    if (sub->certain.from > sub->certain.until || is_will(msg) || msg->send_count > 1)
+        return false;
+    return (sub->connection == msg->connection && sub->line < msg->line) || follows_copy(sub, msg);
+}
+
 /* Returns the subscription that makes the message due with the highest QoS, or NULL. */
 static const struct subscription *demander_of(const struct message *msg, struct subscription **subs,
                                               size_t count)
@@ -45,8 +73,8 @@ static const struct subscription *demander_of(const struct message *msg, struct 
     for (size_t i = 0; i < count; i++) {
         const struct subscription *sub = subs[i];
         bool is_own = sub->connection->client == msg->connection->client;
-        if (span_covers(binding_span(sub), msg->effect) && !(is_own && sub->line->no_local) &&
-            (!best || sub->line->qos > best->line->qos))
+        if (msg->effect.until <= binding_span(sub).until && !(is_own && sub->line->no_local) &&
+            (!best || sub->line->qos > best->line->qos) && has_begun_for(sub, msg))
             best = sub;
     }
     return best;

@@ -16,6 +16,10 @@
  * 30 seconds as the longest wait, and TCP needs some more to notice that a link is back. */
 #define MODEL_RECOVERY_USEC (40 * USEC_SEC)
 
+/* LIMITS, "Links that fail": of two connections, "If they began within half a second and the first had no
+ * CONNACK, either can stay." */
+#define MODEL_RIVAL_USEC (500 * USEC_MSEC)
+
 /* A growing array of pointers. */
 #define ARRAY(type)                                                                                \
     struct {                                                                                       \
@@ -48,7 +52,7 @@ struct connection {
     usec_t accepted_at, ended_at;       /* as the client has seen them, or USEC_NEVER */
     enum ending ending;
     uint32_t code; /* of a refusal, or of the DISCONNECT of its node */
-    const struct history_line *disconnect;
+    const struct history_line *disconnect, *alive;
     struct message *will;
     bool is_present, has_stalled;
     ARRAY(struct request) requests;
@@ -87,6 +91,7 @@ struct subscription {
     struct span certain, possible;
     usec_t changed_at;      /* by a later packet, at the earliest */
     usec_t unsubscribed_at; /* at the latest; a SUBSCRIBE that replaces it does not count */
+    const struct history_line *unsubscribe; /* the first one that was granted, or NULL */
 };
 
 struct group {
@@ -125,6 +130,7 @@ struct delivery {
     usec_t acknowledged_at;
     usec_t idle_usec; /* for which its connection had had nothing to read or acknowledge */
     bool may_be_copy; /* of the stored retained message */
+    usec_t asked_at;  /* it is such a copy, for a SUBSCRIBE of this time or later; or USEC_NEVER */
 };
 
 struct model {
@@ -132,7 +138,7 @@ struct model {
     struct check_result *result;
     struct arena arena;
     uint32_t node_count, queue_limit;
-    usec_t ended_at;
+    usec_t recovery_usec, ended_at;
     ARRAY(struct client) clients;
     ARRAY(struct connection) connections;
     ARRAY(struct message) messages;
@@ -140,7 +146,8 @@ struct model {
     ARRAY(struct group) groups;
     ARRAY(struct fault) faults;
     ARRAY(const struct history_line) quiets;
-    struct map index; /* of read.c */
+    ARRAY(const struct history_line) inspections; /* of the operator */
+    struct map index;                             /* of read.c */
 
     /* What the next findings are about. Each may be NULL. */
     struct focus {
@@ -196,6 +203,21 @@ struct connection *model_connection(const struct model *m, uint32_t number);
 
 /* ---- faults.c ---- */
 
+/* With the recovery from it. */
+struct span fault_span(const struct model *m, const struct fault *f);
+
+static inline bool fault_is(const struct fault *f, const char *name)
+{
+    return str_eq(str_of(f->line->name), str_of(name));
+}
+
+/* The fault that meets the span, or NULL if none or several do. */
+const struct fault *only_fault(const struct model *m, struct span s);
+
+/* The fault of other nodes that lasts through the span, if the cluster has had the time to cope with it.
+ * Otherwise NULL. */
+const struct fault *cured_fault(const struct model *m, uint32_t node, struct span s);
+
 /* Tells whether no fault and no recovery from one meets the span. */
 bool is_healthy(const struct model *m, struct span s);
 
@@ -233,12 +255,10 @@ static inline struct span life_of(const struct connection *c)
     return (struct span){c->connect->at, c->ended_at};
 }
 
-/* LIMITS, "Links that fail": of two connections, "If they began within half a second and the first had no
- * CONNACK, either can stay." */
 static inline bool has_rival_before(const struct connection *c)
 {
     for (const struct connection *early = c->previous; early; early = early->previous) {
-        if (early->connect->at + 500 * USEC_MSEC < c->connect->at)
+        if (early->connect->at + MODEL_RIVAL_USEC < c->connect->at)
             return false;
         if (early->accepted_at == USEC_NEVER)
             return true;
@@ -275,6 +295,12 @@ bool may_be_too_large(const struct message *msg, const struct client *client);
 /* Tells whether its publisher has moved on while a failed node may still have had the message. */
 bool may_be_late(const struct model *m, const struct message *msg);
 
+/* Tells whether that node must have learnt of the move before it has read the message. */
+bool is_left_behind(const struct model *m, const struct message *msg);
+
+/* Tells whether another client may have written a retained message to its topic in the span. */
+bool has_rival(const struct message *msg, struct span s);
+
 /* ---- the checks ---- */
 
 void check_connections(struct model *m);
@@ -283,3 +309,4 @@ void check_missing(struct model *m);
 void check_order(struct model *m);
 void check_groups(struct model *m);
 void check_retained(struct model *m);
+void check_service(struct model *m);

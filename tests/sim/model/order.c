@@ -12,6 +12,13 @@ static const struct delivery *first_delivery(const struct message *msg, const st
     return NULL;
 }
 
+static bool is_earlier(const struct connection *early, const struct connection *late)
+{
+    if (early->session)
+        return early->connect < late->connect;
+    return late->session && early->connect->at + MODEL_RIVAL_USEC < late->connect->at;
+}
+
 /* Tells whether `early` has to come before `late`, which is of the same client and topic. */
 static bool must_precede(const struct model *m, const struct message *early,
                          const struct message *late)
@@ -24,11 +31,11 @@ static bool must_precede(const struct model *m, const struct message *early,
     /* GUARANTEES, "The picture of a connected application": "A will comes before the birth of the next
      * connection. [...] Only messages without RETAIN before that one can pass the will." */
     if (is_will(early))
-        return late->line->retain && early->connection->session && early->line->delay == 0 &&
-               late->connection->connect > early->connection->connect;
+        return late->line->retain && early->line->delay == 0 &&
+               is_earlier(early->connection, late->connection);
 
     return early->line < late->line && early->line->qos == late->line->qos &&
-           !may_be_late(m, early);
+           (!may_be_late(m, early) || is_left_behind(m, early));
 }
 
 /* The first PUBLISH may have come before the subscription, or to a full queue. The client then gets only
@@ -52,6 +59,10 @@ static void report(struct model *m, const struct delivery *d, const struct deliv
                        : early->connection != late->connection ? "order: next connection passes"
                        : early->send_count > 1                 ? "order: repeated publish"
                                                                : "order";
+    if (is_will(early) && !early->connection->session)
+        kind = "order: will without CONNACK after birth";
+    if (is_left_behind(m, early))
+        kind = "order: late message";
     if (d->line->dup && may_have_expired(early, before->line->at))
         kind = "order: expired message returns";
     model_report(m, d->line->at, kind, "%s gets message %u on %s after %u", d->line->client,
@@ -77,8 +88,35 @@ static void check_stream(struct model *m, const struct client *client, const str
                 report(m, d, before);
 }
 
+/* The order also holds for the retained message that a SUBSCRIBE has asked for. */
+static void check_copy(struct model *m, const struct delivery *copy)
+{
+    const struct message *early = copy->message;
+    if (is_will(early) || early->send_count > 1)
+        return;
+
+    m->focus = (struct focus){.client = copy->connection->client, .topic = early->topic};
+    array_each (late, early->topic->messages) {
+        if (late->line <= early->line || late->connection != early->connection ||
+            !late->line->retain)
+            continue;
+        array_each (d, late->deliveries)
+            if (d->connection == copy->connection && d->line < copy->line &&
+                d->line->qos == copy->line->qos &&
+                !has_rival(early, (struct span){early->effect.from, late->effect.until}))
+                model_report(m, copy->line->at, "order: retained copy",
+                             "%s gets the retained message %u on %s after %u", d->line->client,
+                             early->line->message, early->topic->name, late->line->message);
+    }
+}
+
 void check_order(struct model *m)
 {
+    array_each (c, m->connections)
+        array_each (d, c->deliveries)
+            if (d->asked_at != USEC_NEVER)
+                check_copy(m, d);
+
     array_each (client, m->clients)
         if (client->subscriptions.count > 0)
             array_each (topic, m->topics)

@@ -256,6 +256,8 @@ static void read_of_connection(struct model *m, const struct history_line *line)
         read_acknowledge(m, c, line);
     } else if (line->kind == HISTORY_DISCONNECT) {
         c->disconnect = line;
+    } else if (line->kind == HISTORY_ALIVE) {
+        c->alive = line;
     } else if (line->kind == HISTORY_STALL) {
         c->has_stalled = true;
     } else if (line->kind == HISTORY_CONNACK) {
@@ -299,6 +301,7 @@ static void read_line(struct model *m, const struct history_line *line)
     if (line->kind == HISTORY_CLUSTER) {
         m->node_count = line->count;
         m->queue_limit = line->limit;
+        m->recovery_usec = line->delay > 0 ? line->delay * USEC_SEC : MODEL_RECOVERY_USEC;
     } else if (line->kind == HISTORY_QUEUE) {
         read_queue(m, line);
     } else if (line->kind == HISTORY_FAULT || line->kind == HISTORY_RECOVERY) {
@@ -308,6 +311,8 @@ static void read_line(struct model *m, const struct history_line *line)
         array_add(m, client->drops, line);
     } else if (line->kind == HISTORY_QUIET) {
         array_add(m, m->quiets, line);
+    } else if (line->kind >= HISTORY_READY && line->kind <= HISTORY_VOTERS) {
+        array_add(m, m->inspections, line);
     } else if (line->kind == HISTORY_CONNECT) {
         read_connect(m, line);
     } else if (line->kind != HISTORY_NOTE) {

@@ -5,10 +5,7 @@
 /* LIMITS, "The last retained message". */
 #define COMPARED_BYTES_MAX 4000
 
-/* LIMITS, "Links that fail": of two connections, "the later one stays" unless they began within this time. */
-#define RIVAL_USEC (500 * USEC_MSEC)
-
-/* One topic at one quiet moment. */
+/* One topic at one moment. */
 struct state {
     const struct topic *topic;
     usec_t at;
@@ -50,7 +47,7 @@ static bool precedes_in_client(const struct model *m, const struct message *a,
     if (early->connect > late->connect || !late->session)
         return false;
     if (!early->session)
-        return a->send_count == 1 && early->connect->at + RIVAL_USEC < late->connect->at;
+        return a->send_count == 1 && early->connect->at + MODEL_RIVAL_USEC < late->connect->at;
 
     /* GUARANTEES, "The picture of a connected application": "A will comes before the birth of the next connection." */
     return is_will(a) ? a->line->delay == 0 && !is_will(b) : !may_be_late(m, a);
@@ -192,12 +189,11 @@ static bool may_be_half_cleared(const struct model *m, const struct state *s)
 /* With QoS 0, the client need not have read it there. */
 static bool went_to_earlier_connection(const struct message *msg, const struct connection *c)
 {
-    if (msg->line->qos == 0 && c->is_present && msg->effect.from < c->accepted_at)
-        return true;
+    bool has_gone = msg->line->qos == 0 && c->is_present && msg->effect.from < c->accepted_at;
     array_each (d, msg->deliveries)
-        if (d->connection != c && d->connection->session == c->session)
-            return true;
-    return false;
+        if (d->connection->session == c->session)
+            has_gone = d->connection != c;
+    return has_gone;
 }
 
 static bool is_in_a_group(const struct client *client)
@@ -274,8 +270,20 @@ static bool is_at_rest(const struct topic *topic, struct span when)
     return true;
 }
 
+/* A new subscriber gets no message that had been replaced before its SUBSCRIBE. */
+static void check_copies(struct model *m)
+{
+    array_each (msg, m->messages)
+        array_each (d, msg->deliveries) {
+            m->focus = (struct focus){.topic = msg->topic};
+            if (d->asked_at != USEC_NEVER)
+                (void)check_store(m, &(struct state){msg->topic, d->asked_at, msg});
+        }
+}
+
 void check_retained(struct model *m)
 {
+    check_copies(m);
     array_each (quiet, m->quiets) {
         const struct connection *auditor = model_connection(m, quiet->connection);
         if (!auditor || auditor->requests.count == 0 || auditor->ended_at < quiet->at ||

@@ -39,7 +39,8 @@ usec_t turn_at(const struct connection *c, usec_t sent_at)
 }
 
 /* The first moment at which a fault or its own silence may have cost the client its connection.
- * LIMITS, "Links that fail": the sessions of a dead node count as disconnected, even if it is only cut off. */
+ * LIMITS, "Links that fail": the sessions of a dead node count as disconnected, even if it is only cut off.
+ * But "When the node returns, it disconnects these clients", so a fault that it has outlived does not count. */
 static usec_t first_doubt(const struct model *m, const struct connection *c)
 {
     if (c->has_stalled || has_rival_before(c))
@@ -47,7 +48,9 @@ static usec_t first_doubt(const struct model *m, const struct connection *c)
 
     array_each (f, m->faults) {
         usec_t at = usec_max(f->line->at, c->connect->at);
-        if (at <= c->ended_at && is_concerned(m, c->connect->node, (struct span){at, at}))
+        if (f->line->nodes == 0 || !span_has(fault_span(m, f), c->ended_at))
+            continue;
+        if (is_concerned(m, c->connect->node, (struct span){at, at}))
             return at;
     }
     return USEC_NEVER;
@@ -198,8 +201,10 @@ static void apply_requests(struct subscription *sub, const struct connection *c)
             r->line->topic != sub->line->topic || has_same_terms(r->line, sub->line))
             continue;
         sub->changed_at = usec_min(sub->changed_at, r->line->at);
-        if (is_granted(r) && r->line->kind == HISTORY_UNSUBSCRIBE)
+        if (is_granted(r) && r->line->kind == HISTORY_UNSUBSCRIBE) {
             sub->unsubscribed_at = usec_min(sub->unsubscribed_at, r->answered_at);
+            sub->unsubscribe = sub->unsubscribe ? sub->unsubscribe : r->line;
+        }
         if (is_granted(r))
             sub->possible.until = usec_min(sub->possible.until, r->answered_at);
     }

@@ -23,6 +23,13 @@ static usec_t routed_until(const struct model *m, const struct message *msg)
                      : next_quiet(m, msg->effect.until);
 }
 
+/* DIFFERENCES, "From mosquitto": a message takes effect "in order with the other packets of its client". */
+static bool follows_own_unsubscribe(const struct subscription *sub, const struct message *msg)
+{
+    return sub->unsubscribe && sub->unsubscribe->connection == msg->line->connection &&
+           sub->unsubscribe < msg->line;
+}
+
 /* Tells whether the subscription may have existed when the message came, or may have asked for it. */
 static bool may_explain(const struct model *m, const struct subscription *sub,
                         const struct delivery *d)
@@ -39,7 +46,8 @@ static bool may_explain(const struct model *m, const struct subscription *sub,
     /* GUARANTEES, "Shared subscriptions": the backlog is "for all members, also for new ones". */
     if (d->group || d->may_be_copy)
         return msg->effect.from <= sub->possible.until;
-    return spans_meet(sub->possible, (struct span){msg->effect.from, routed_until(m, msg)});
+    return spans_meet(sub->possible, (struct span){msg->effect.from, routed_until(m, msg)}) &&
+           !follows_own_unsubscribe(sub, msg);
 }
 
 static bool has_qos_of(const struct subscription *sub, const struct delivery *d)
@@ -154,12 +162,13 @@ static bool is_exactly_once(const struct delivery *d, const struct delivery *fir
            d->connection->session == first->connection->session;
 }
 
-/* Tells whether the queues of persistent sessions are known to have had the message before this delivery. */
+/* Tells whether the queues of persistent sessions are known to have had the message before this delivery. A
+ * will has no acknowledgement, so another queue must tell. */
 static bool is_queued_before(const struct delivery *copy)
 {
     array_each (d, copy->message->deliveries)
-        if (d->line < copy->line && d->line->qos > 0 && !d->line->retain &&
-            is_persistent(d->connection))
+        if (is_will(copy->message) && d->line < copy->line && d->line->qos > 0 &&
+            !d->line->retain && is_persistent(d->connection))
             return true;
     return copy->message->answered_at < copy->line->at;
 }

@@ -7,7 +7,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "sim/mqtt/play.h"
+#include "sim/mqtt/simulation.h"
 
 #define EVENTS_PER_SECOND UINT64_C(1000000) /* roughly, for a child that cannot count them */
 #define PROCESSOR_SECONDS_MAX 30            /* then a loop counts as endless */
@@ -29,13 +29,14 @@ static _Noreturn void child_main(const struct scenario *s, struct attempt_output
 {
     must(setrlimit(RLIMIT_CPU, &(struct rlimit){PROCESSOR_SECONDS_MAX, RLIM_INFINITY}) == 0);
     setvbuf(stdout, NULL, _IOLBF, 0);
-    play_scenario(s, output.is_verbose);
+    out->simulated_usec = simulation_run(s, output.is_verbose);
     out->trace = sys_trace();
     out->event_count = sys_event_count();
-    out->simulated_usec = sys_now() - play.leapt_usec;
     check_history(&play.history, &out->check);
     if (output.story_of)
         story_print(attempt_find(out, output.story_of));
+    if (s->settings.is_left)
+        simulation_leave();
 
     fflush(stdout);
     if (__gcov_dump)
@@ -47,17 +48,20 @@ static _Noreturn void child_main(const struct scenario *s, struct attempt_output
 static void crash_report(int errors, int status, struct attempt_output output, struct attempt *out)
 {
     char text[4096] = "";
-    struct check_finding *f = &out->check.finding[0];
+    size_t index = usec_min(out->check.finding_count, CHECK_FINDINGS_MAX - 1);
+    struct check_finding *f = &out->check.finding[index];
     must(pread(errors, text, sizeof text - 1, 0) >= 0);
     if (output.is_verbose || output.story_of)
         fputs(text, stdout);
 
     text[strcspn(text, "\n")] = 0;
     const char *why = text[0] || !WIFSIGNALED(status) ? text : strsignal(WTERMSIG(status));
-    out->check.finding_count = f->count = 1;
+    out->check.finding_count = index + 1;
+    *f = (struct check_finding){.count = 1};
+    bool is_deliberate = WIFEXITED(status) && WEXITSTATUS(status) == PLAY_FAILED;
     bool has_hung = WIFSIGNALED(status) && WTERMSIG(status) == SIGXCPU;
     out->event_count = (has_hung ? PROCESSOR_SECONDS_MAX : 1) * EVENTS_PER_SECOND;
-    snprintf(f->kind, sizeof f->kind, "crash: %.80s", why);
+    snprintf(f->kind, sizeof f->kind, "%s%.80s", is_deliberate ? "" : "crash: ", why);
     str_copy(f->text, sizeof f->text, str_of(why));
 }
 

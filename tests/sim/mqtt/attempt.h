@@ -2,7 +2,7 @@
 #pragma once
 
 #include "sim/model/check.h"
-#include "sim/mqtt/scenario.h"
+#include "sim/clients/scenario.h"
 
 struct attempt {
     struct check_result check; /* a node that ends or hangs is a finding too */

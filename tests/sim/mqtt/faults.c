@@ -1,7 +1,7 @@
 /* Applies the faults of a scenario to the simulated system. They may overlap, so each change derives the
  * whole state from those that last.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
-#include "sim/mqtt/play.h"
+#include "sim/mqtt/simulation.h"
 
 enum scope { SCOPE_NODE, SCOPE_LINK, SCOPE_ALL };
 
@@ -21,7 +21,7 @@ static uint32_t nodes_of(const struct action *a)
 #define CLIENT(id, name)
 #define OPERATOR(id, name)
 #define FAULT(id, name, scope) [ACTION_##id] = SCOPE_##scope,
-#include "sim/mqtt/actions.def"
+#include "sim/clients/actions.def"
     };
     if (scopes[a->kind] == SCOPE_ALL)
         return (1u << play.settings->node_count) - 1;
@@ -38,6 +38,8 @@ static bool is_on_path(const struct action *a, uint32_t from, uint32_t to)
         return to == a->node || (from == a->node && a->kind != ACTION_DEAF);
 
     bool has_both_ways = a->pick % 2 == 0;
+    if (a->peer == a->node)
+        return from == a->node || (has_both_ways && to == a->node);
     return (from == a->node && to == a->peer) ||
            (has_both_ways && from == a->peer && to == a->node);
 }

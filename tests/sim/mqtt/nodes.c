@@ -6,7 +6,7 @@
 #include "base/hash.h"
 #include "net/loop.h"
 #include "node/node.h"
-#include "sim/mqtt/play.h"
+#include "sim/mqtt/simulation.h"
 
 #define CLOCK_ERROR_USEC_MAX (3600 * USEC_SEC)
 
@@ -16,6 +16,7 @@ static struct runner {
     struct node *node;
     struct net_watch *signals;
     bool is_ready;
+    void (*look)(struct node *n); /* the next signal calls it, and does not stop the node */
 } runners[NODE_MAX];
 
 /* ---- the log ---- */
@@ -82,7 +83,10 @@ static void on_signal(void *arg, unsigned events)
     struct runner *r = arg;
     (void)events;
     r->signals = net_watch_free(r->signals);
-    node_stop(r->node, /*has_failed=*/false);
+    if (r->look)
+        r->look(r->node);
+    else
+        node_stop(r->node, /*has_failed=*/false);
 }
 
 static void *node_main(void *arg)
@@ -121,6 +125,14 @@ bool nodes_are_ready(void)
         if (!runners[node].is_ready)
             return false;
     return true;
+}
+
+void nodes_visit(void (*look)(struct node *n))
+{
+    for (uint32_t node = 0; node < play.settings->node_count; node++) {
+        runners[node].look = look;
+        sys_process_signal(sys_host(node));
+    }
 }
 
 /* ---- the configuration ---- */

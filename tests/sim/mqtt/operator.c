@@ -1,28 +1,33 @@
 /* The operator, who uses the admin API.  SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
 #include <jansson.h>
+#include <stdlib.h>
 
 #include "base/mem.h"
-#include "sim/mqtt/play.h"
+#include "sim/mqtt/simulation.h"
 
 #define TARGET_MAX 256
+#define STORE_COUNT 4 /* that of the accounts may be founded some seconds after the others */
 
 struct call {
     struct sys_event changed;
     struct sys_socket *socket;
     struct buf request, response;
     const struct action *action;
-    void (*done)(const struct call *call, struct str body); /* after status 200; may be NULL */
+    uint32_t node, status;
+    bool wants_failure; /* otherwise `done` runs only after status 200 */
+    void (*done)(const struct call *call, struct str body); /* may be NULL */
 };
 
 static unsigned open_call_count;
-static bool has_replicas, has_queue;
+static bool has_replicas, has_queue, has_few_indexes;
 
 static void call_finish(struct call *call)
 {
     const struct buf *r = &call->response;
     const uint8_t *gap = r->n > 0 ? memmem(r->p, r->n, "\r\n\r\n", 4) : NULL;
-    if (gap && call->done && str_has_prefix(buf_str(r), STR("HTTP/1.1 200")))
+    call->status = gap ? (uint32_t)strtoul((const char *)r->p + strlen("HTTP/1.1 "), NULL, 10) : 0;
+    if (gap && call->done && (call->status == 200 || call->wants_failure))
         call->done(call, str_view(gap, (size_t)(r->p + r->n - gap)));
 
     sys_socket_close(call->socket, SYS_CLOSE_ORDERLY);
@@ -52,6 +57,7 @@ static struct call *call_start(uint32_t node, const char *request, const char *b
 {
     struct call *call = mem_new(sizeof *call);
     call->changed.fn = on_changed;
+    call->node = node;
     call->socket = sys_socket_connect(CLIENT_HOST, node, API_PORT, &call->changed);
     buf_printf(&call->request,
                "%s HTTP/1.1\r\nHost: 10.0.0.%u\r\nAuthorization: Bearer " API_TOKEN "\r\n"
@@ -68,15 +74,20 @@ static json_t *voters_of(const json_t *range)
     return json_object_get(json_object_get(range, "clusterConfig"), "voters");
 }
 
-static void on_replicas(const struct call *call, struct str body)
+static uint32_t fewest_voters(struct str body)
 {
     json_t *ranges = json_loadb(body.p, body.n, 0, NULL);
-    size_t wanted = usec_min(play.settings->node_count, 3);
-    (void)call;
-    has_replicas = json_array_size(ranges) > 0;
+    size_t count = json_array_size(ranges) >= STORE_COUNT ? NODE_MAX : 0;
     for (size_t i = 0; i < json_array_size(ranges); i++)
-        has_replicas &= json_array_size(voters_of(json_array_get(ranges, i))) >= wanted;
+        count = usec_min(count, json_array_size(voters_of(json_array_get(ranges, i))));
     json_decref(ranges);
+    return (uint32_t)count;
+}
+
+static void on_replicas(const struct call *call, struct str body)
+{
+    (void)call;
+    has_replicas = fewest_voters(body) >= usec_min(play.settings->node_count, 3);
 }
 
 bool operator_sees_replicas(void)
@@ -100,6 +111,72 @@ bool operator_has_queue(void)
     if (!has_queue && open_call_count == 0)
         call_start(0, request, "{\"filter\":[\"" JOB_FILTER "\"]}")->done = on_queue;
     return has_queue;
+}
+
+void operator_removes_queue(void)
+{
+    (void)call_start(0, "DELETE /queue/named?tenant_id=default&name=" QUEUE_NAME, "");
+}
+
+static struct call *rules_put(uint32_t node, const char *store, const char *balancer,
+                              const char *rules)
+{
+    char request[TARGET_MAX];
+    snprintf(request, sizeof request,
+             "PUT /store/balancer/rules?store_name=%s&balancer_factory_class=%s", store, balancer);
+    return call_start(node, request, rules);
+}
+
+static void on_few_indexes(const struct call *call, struct str body)
+{
+    (void)call, (void)body;
+    has_few_indexes = true;
+}
+
+bool operator_has_few_indexes(void)
+{
+    if (!has_few_indexes && open_call_count == 0)
+        rules_put(0, "dist.worker", "ReplicaCntBalancer", "{\"learnersPerRange\":0}")->done =
+            on_few_indexes;
+    return has_few_indexes;
+}
+
+/* ---- an inspection ---- */
+
+static void on_ready(const struct call *call, struct str body)
+{
+    (void)body;
+    play_record(
+        (struct history_line){.kind = HISTORY_READY, .node = call->node + 1, .code = call->status});
+}
+
+static void on_status(const struct call *call, struct str body)
+{
+    json_t *status = json_loadb(body.p, body.n, 0, NULL);
+    const json_t *alarms = json_object_get(status, "alarms");
+    struct history_line line = {.kind = HISTORY_ALARMS, .node = call->node + 1};
+    for (size_t i = 0; i < json_array_size(alarms); i++) {
+        struct str id = str_of(json_string_value(json_object_get(json_array_get(alarms, i), "id")));
+        line.count += str_has_prefix(id, STR("sick_")) || str_has_prefix(id, STR("node_")) ||
+                      str_has_prefix(id, STR("links_")) || str_has_prefix(id, STR("gossip_"));
+    }
+    play_record(line);
+    json_decref(status);
+}
+
+static void on_voters(const struct call *call, struct str body)
+{
+    play_record((struct history_line){
+        .kind = HISTORY_VOTERS, .node = call->node + 1, .count = fewest_voters(body)});
+}
+
+static void inspect(uint32_t node)
+{
+    struct call *ready = call_start(node, "GET /readyz", "");
+    ready->done = on_ready;
+    ready->wants_failure = true;
+    call_start(node, "GET /status", "")->done = on_status;
+    call_start(node, "GET /store/ranges", "")->done = on_voters;
 }
 
 /* ---- ranges ---- */
@@ -146,18 +223,41 @@ static void on_ranges(const struct call *call, struct str body)
     json_decref(ranges);
 }
 
-void operator_act(const struct action *a)
+static void range_change(const struct action *a)
 {
-    if (a->kind == ACTION_SET_CLOCK) {
-        sys_host(a->node)->wall_error += a->pick % 2 ? (int64_t)a->duration : -(int64_t)a->duration;
-        play_record((struct history_line){
-            .kind = HISTORY_NOTE, .name = action_name(a->kind), .node = a->node + 1});
-        return;
-    }
-
     char request[TARGET_MAX];
     snprintf(request, sizeof request, "GET /store/ranges?store_name=%s", store_of(a));
     struct call *call = call_start(a->node, request, "");
     call->action = a;
     call->done = on_ranges;
+}
+
+static void merging_switch(const struct action *a)
+{
+    const char *rules = a->pick / 4 % 4 == 0
+                            ? "{\"minBytesPerRange\":0}"
+                            : "{\"minBytesPerRange\":16777216,\"minCommandsPerSecond\":100000}";
+    struct call *call = rules_put(a->node, store_of(a), "RangeMergeBalancer", rules);
+    call->action = a;
+    call->done = on_range_changed;
+}
+
+static void clock_set(const struct action *a)
+{
+    sys_host(a->node)->wall_error += a->pick % 2 ? (int64_t)a->duration : -(int64_t)a->duration;
+    play_record((struct history_line){
+        .kind = HISTORY_NOTE, .name = action_name(a->kind), .node = a->node + 1});
+}
+
+void operator_act(const struct action *a)
+{
+    if (a->kind == ACTION_SET_CLOCK)
+        clock_set(a);
+    else if (a->kind == ACTION_MERGE)
+        merging_switch(a);
+    else if (a->kind != ACTION_INSPECT)
+        range_change(a);
+    else
+        for (uint32_t node = 0; node < play.settings->node_count; node++)
+            inspect(node);
 }

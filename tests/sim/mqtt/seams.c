@@ -2,16 +2,16 @@
  * list SIM_SEAMS in mk/tests.mk.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/capacity.h"
 #include "base/hash.h"
+#include "broker/core/loop_priv.h"
+#include "broker/route/target_priv.h"
 #include "dist/index.h"
 #include "engine/dir.h"
 #include "kv/kv.h"
-#include "net/clock.h"
 #include "net/loop.h"
-#include "sim/mqtt/play.h"
+#include "sim/mqtt/simulation.h"
 #include "stores/stores.h"
 
 #define TINY_FACTOR_MAX 4u
-#define BEHIND_USEC USEC_SEC
 
 #define SEAM(name) __typeof__(name) __real_##name, __wrap_##name
 
@@ -20,7 +20,7 @@ SEAM(kv_new);
 SEAM(stores_new);
 SEAM(net_loop_post);
 SEAM(dist_index_match);
-SEAM(kv_safe_time_get);
+SEAM(broker_targets_match);
 
 /* ---- sizes ---- */
 
@@ -76,10 +76,16 @@ void __wrap_dist_index_match(const struct dist_index *index, struct str tenant, 
     sys_preempt(10);
 }
 
-usec_t __wrap_kv_safe_time_get(const struct kv_store *s)
+static bool has_caught_up(const void *stores)
 {
-    /* While a replica is behind, its loop is about to change what this one reads. */
-    bool is_behind = __real_kv_safe_time_get(s) + BEHIND_USEC < net_clock_now();
-    sys_preempt(is_behind ? 100 : 1);
-    return __real_kv_safe_time_get(s);
+    return stores_index_state_get(stores) != STORES_INDEX_BEHIND;
+}
+
+/* A thread that has read shared state while it was outdated goes on only when it no longer is. */
+const struct broker_targets *
+__wrap_broker_targets_match(struct broker_loop *l, struct broker_tenant *tenant, struct str topic)
+{
+    const struct broker_targets *targets = __real_broker_targets_match(l, tenant, topic);
+    sys_preempt_until(has_caught_up, l->stores);
+    return targets;
 }

@@ -75,7 +75,7 @@ static bool is_of_kind(const struct action *a, uint32_t kind)
 
 static bool is_of_client(const struct action *a, uint32_t client)
 {
-    return a->kind < ACTION_SPLIT && a->client == client;
+    return action_is_of_client(a) && a->client == client;
 }
 
 static void remove_families(struct shrinker *k)
@@ -140,6 +140,8 @@ static void settings_simplify(struct shrinker *k)
     TRY_SETTING(k, loop_count, 1);
     TRY_SETTING(k, has_wrong_clocks, false);
     TRY_SETTING(k, queue_limit, 0);
+    TRY_SETTING(k, has_few_indexes, false);
+    TRY_SETTING(k, is_left, false);
 
     for (uint32_t i = 0; i < CLIENT_MAX; i++) {
         if (!has_actions(k->best, i))

@@ -50,6 +50,7 @@ struct sys_process {
     struct sys_file *signals;
     struct sys_file **file;
     size_t file_cap, first_free;
+    usec_t eager_until; /* sys_preempt_until does nothing before */
 };
 
 /* NULL outside the threads of a process. */

@@ -82,6 +82,10 @@ void sys_disk_put(struct sys_host *host, const char *dir, const char *name, stru
 /* In a thread: other threads may run now for a while. `weight` multiplies the chance. */
 void sys_preempt(uint32_t weight);
 
+/* The same until the condition holds, but for less than the second that counts as a failure. A process does so
+ * too seldom to make its node sick. */
+void sys_preempt_until(bool (*is_done)(const void *arg), const void *arg);
+
 /* ---- the network ---- */
 
 /* What happens to the packets from one host to another. */

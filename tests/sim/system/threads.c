@@ -14,6 +14,7 @@
 #define STACK_BYTES ((size_t)1 << 20)
 #define GUARD_BYTES ((size_t)64 << 10)
 #define WAKE_USEC_MAX 40
+#define LONG_PREEMPTION_USEC (800 * USEC_MSEC)
 #define PREEMPTION_BITS 16 /* up to 65 ms, and as often below 256 us as above */
 #define LOCK_RETRY_USEC_MAX (5 * USEC_MSEC)
 
@@ -212,6 +213,18 @@ void sys_preempt(uint32_t weight)
 
     usec_t usec_max = (usec_t)2 << rng_below(&current->rng, PREEMPTION_BITS);
     sys_sleep(1 + rng_below(&current->rng, usec_max));
+}
+
+void sys_preempt_until(bool (*is_done)(const void *arg), const void *arg)
+{
+    if (!current || sys_conf.preemption_ppm == 0 || sys_now() < current->process->eager_until ||
+        is_done(arg))
+        return;
+
+    usec_t until = sys_now() + LONG_PREEMPTION_USEC;
+    current->process->eager_until = until + 4 * USEC_SEC;
+    while (sys_now() < until && !is_done(arg))
+        sys_sleep(USEC_MSEC);
 }
 
 /* ---- the C library ---- */

@@ -1,0 +1,344 @@
+/* Draws the clients of a world, and what they do in a round.  SPDX-License-Identifier: Apache-2.0
+ *
+ * Each statement draws one number at most, as C leaves the order within an expression to the compiler. */
+#include "sim/clients/worlds.h"
+
+#define MQTT3_EXPIRY_SEC (30 * 86400u)
+#define PAYLOAD_BYTES_MIN 8u /* for the number of the message */
+#define WIDTH_MAX 500u
+#define MESSAGES_MAX 2500u /* of a round */
+#define REPETITIONS_MAX 63u
+#define READINGS_MAX 511u
+
+/* With a round trip for each page of one message, more would take too long. */
+#define TINY_WIDTH_MAX 24u
+
+/* What the clients of one round have in common. A round that leaves most features out goes deeper into
+ * the others. */
+struct habits {
+    uint32_t topic_count;
+    uint32_t qos[3];          /* a packet has one of these */
+    uint32_t bursts, streams; /* percent of the publishes */
+    uint32_t large, expiring; /* the same */
+    uint32_t options;         /* percent of the subscriptions */
+    uint32_t vanishing;       /* percent of the connections that are left without a word */
+    uint32_t settled;  /* percent of the connections, which go to the usual node of their client */
+    uint32_t dawdling; /* percent of the episodes, before which the client stops to acknowledge */
+    uint32_t actor_count;   /* of the clients, which have the episodes; the others only listen */
+    uint32_t clean_starts;  /* percent of the connections */
+    uint32_t echoes;        /* percent of the episodes, which another client answers at once */
+    uint32_t message_count; /* so far */
+};
+
+static void profile_draw(struct drawing *d, struct profile *p)
+{
+    p->version = draw_percent(d, 35) ? 4 : 5;
+    if (draw_percent(d, 55))
+        p->expiry_sec = p->version == 4
+                            ? MQTT3_EXPIRY_SEC
+                            : DRAW_ONE_OF(d, uint32_t, 3, 40, 3600, 864000, 864000, 864000);
+    p->keep_alive_sec = DRAW_ONE_OF(d, uint32_t, 5, 10, 10, 60);
+    p->has_will = draw_percent(d, 55);
+    p->will_has_retain = draw_percent(d, 70);
+    p->will_qos = draw_below(d, 3);
+    p->has_birth = draw_percent(d, 50);
+    p->birth_qos = draw_below(d, 3);
+    p->is_eager = draw_percent(d, 20);
+    p->resubscribes = draw_percent(d, 75);
+    p->ack_usec = draw_percent(d, 30) ? draw_scale(d, 100, 20 * USEC_MSEC) : 0;
+    p->patience_usec =
+        draw_percent(d, 30) ? draw_scale(d, 250 * USEC_MSEC, 4 * USEC_SEC) : 20 * USEC_SEC;
+    p->patience_usec = d->world->is_patient ? 20 * USEC_SEC : p->patience_usec;
+    p->keeps_pubrecs = draw_percent(d, 50);
+    p->is_visitor = draw_percent(d, 15);
+    p->retry_usec = draw_scale(d, USEC_MSEC, 2 * USEC_SEC);
+    if (p->version == 4)
+        return;
+
+    p->receive_max = DRAW_ONE_OF(d, uint32_t, 0, 0, 0, 5, 20);
+    p->packet_max = draw_percent(d, 8) ? 1000 : 0;
+    p->will_delay_sec = DRAW_ONE_OF(d, uint32_t, 0, 0, 0, 0, 3);
+}
+
+void draw_profiles(struct drawing *d)
+{
+    struct settings *s = &d->scenario->settings;
+    const char *group[2];
+    for (size_t i = 0; i < countof(group); i++)
+        group[i] = DRAW_ONE_OF(d, const char *, "$share/g/" JOB_FILTER,
+                               "$share/$ordered:o/" JOB_FILTER, "$queue/" QUEUE_NAME);
+
+    for (struct profile *p = s->client; p < s->client + s->client_count; p++) {
+        profile_draw(d, p);
+        if (draw_percent(d, d->world->members))
+            p->group = group[draw_below(d, countof(group))];
+        s->has_queue |= p->group && p->group[1] == 'q';
+
+        /* In an ordered group, it would rightly stop the messages of its publishers. */
+        if (p->group && !strstr(p->group, "ordered") && p->receive_max > 0 && draw_percent(d, 30))
+            p->ack_usec = USEC_NEVER;
+    }
+}
+
+static struct habits habits_draw(struct drawing *d)
+{
+    struct habits h = {.topic_count = 1 + draw_below(d, 4)};
+    for (size_t i = 0; i < countof(h.qos); i++)
+        h.qos[i] = draw_below(d, 3);
+    h.bursts = DRAW_ONE_OF(d, uint32_t, 0, 10, 40);
+    h.streams = DRAW_ONE_OF(d, uint32_t, 0, 15, 40);
+    h.large = DRAW_ONE_OF(d, uint32_t, 0, 0, 5, 30);
+    h.expiring = DRAW_ONE_OF(d, uint32_t, 0, 0, 0, 20);
+    h.options = DRAW_ONE_OF(d, uint32_t, 0, 20, 50);
+    h.clean_starts = DRAW_ONE_OF(d, uint32_t, 0, 10, 50);
+    h.vanishing = d->world->is_patient ? 0 : DRAW_ONE_OF(d, uint32_t, 0, 0, 50);
+    h.dawdling = DRAW_ONE_OF(d, uint32_t, 0, 20, 60);
+    h.settled = DRAW_ONE_OF(d, uint32_t, 0, 0, 90);
+    h.actor_count = 1 + draw_below(d, d->scenario->settings.client_count);
+    h.echoes = DRAW_ONE_OF(d, uint32_t, 10, 50);
+    return h;
+}
+
+static const struct profile *profile_of(const struct drawing *d, const struct action *a)
+{
+    return &d->scenario->settings.client[a->client];
+}
+
+static void amount_draw(struct drawing *d, const struct habits *h, struct action *a)
+{
+    a->width = a->count = 1;
+    a->depth = DRAW_ONE_OF(d, uint32_t, 1, 1, 2, 2, 3);
+    if (draw_percent(d, h->bursts) && a->family != TOPIC_STATE) {
+        bool is_tiny = d->scenario->settings.tiny_percent > 0;
+        a->width = (uint32_t)draw_scale(d, 2, is_tiny ? TINY_WIDTH_MAX : WIDTH_MAX);
+    } else if (draw_percent(d, h->streams)) {
+        a->depth = 1;
+        a->count = (uint32_t)draw_scale(d, 8, 127);
+        a->duration = draw_scale(d, 4 * USEC_MSEC, 20 * USEC_SEC / a->count);
+        a->at = usec_until(rng_below(&d->rng, a->duration * a->count / 2), a->at);
+    }
+}
+
+static void publish_draw(struct drawing *d, const struct habits *h, struct action *a)
+{
+    a->kind = ACTION_PUBLISH;
+    a->topic = draw_below(d, h->topic_count);
+    if (draw_percent(d, d->world->members))
+        a->family = TOPIC_JOB;
+    else if (draw_percent(d, 15))
+        a->family = TOPIC_STATE;
+    a->has_retain = a->family != TOPIC_JOB && draw_percent(d, d->world->retained);
+    amount_draw(d, h, a);
+
+    a->size = PAYLOAD_BYTES_MIN;
+    if (a->width * a->count < 16 && draw_percent(d, h->large))
+        a->size = (uint32_t)draw_scale(d, 128, 100000);
+    else if (a->has_retain && draw_percent(d, 5))
+        a->size = 0;
+    if (draw_percent(d, h->expiring))
+        a->expiry_sec = DRAW_ONE_OF(d, uint32_t, 2, 8, 600);
+}
+
+static void subscribe_draw(struct drawing *d, const struct habits *h, struct action *a)
+{
+    const char *group = profile_of(d, a)->group;
+    a->kind = ACTION_SUBSCRIBE;
+    a->qos = draw_percent(d, 50) ? 2 : a->qos;
+    if (group && (draw_percent(d, 75) || profile_of(d, a)->ack_usec == USEC_NEVER)) {
+        a->filter = group;
+        a->qos = profile_of(d, a)->is_visitor ? 0 : a->qos;
+        return;
+    }
+
+    a->filter = DRAW_ONE_OF(d, const char *, "t/#", "t/#", "t/#", "t/+", "t/0", "t/1", "state/#",
+                            "state/#", "+/0");
+    if (group && a->filter[0] == '+') /* the model could not tell how a job has come */
+        a->filter = "t/0";
+    if (!draw_percent(d, h->options))
+        return;
+    a->is_no_local = draw_percent(d, 30);
+    a->is_as_published = draw_percent(d, 50);
+    a->handling = draw_below(d, 3);
+    a->identifier = draw_below(d, 4);
+}
+
+static void leave_draw(struct drawing *d, struct action *a)
+{
+    a->kind = ACTION_LEAVE;
+    a->is_sudden = draw_percent(d, 15) && !d->world->is_patient;
+    a->leave = draw_percent(d, 40) ? LEAVE_DISCONNECT : (enum leave)draw_below(d, LEAVE_OPEN);
+    a->duration = draw_percent(d, 30) ? 0 : draw_scale(d, 100, 250 * USEC_MSEC);
+}
+
+static void connect_draw(struct drawing *d, const struct habits *h, struct action *a)
+{
+    a->kind = ACTION_CONNECT;
+    a->is_clean = draw_percent(d, h->clean_starts);
+    a->is_sudden = draw_percent(d, 50) && !d->world->is_patient;
+    a->leave = draw_percent(d, 25) ? LEAVE_OPEN : LEAVE_CLOSE;
+    a->leave = draw_percent(d, h->vanishing) ? LEAVE_VANISH : a->leave;
+}
+
+static void step_draw(struct drawing *d, const struct habits *h, struct action *a)
+{
+    uint32_t roll = draw_below(d, 100);
+    if (draw_percent(d, d->world->moving)) {
+        connect_draw(d, h, a);
+    } else if (roll < 64) {
+        publish_draw(d, h, a);
+    } else if (roll < 88) {
+        subscribe_draw(d, h, a);
+    } else if (roll < 99) {
+        subscribe_draw(d, h, a);
+        a->kind = ACTION_UNSUBSCRIBE;
+    } else {
+        a->kind = ACTION_STALL;
+        a->duration = rng_between(&d->rng, 1, 12) * USEC_SEC;
+    }
+}
+
+static struct action action_begin(struct drawing *d, const struct habits *h, uint32_t client,
+                                  usec_t at)
+{
+    struct action a = {.round = d->round, .at = at, .client = client, .node = d->failing_node};
+    if (draw_percent(d, 70))
+        a.node = draw_below(d, d->scenario->settings.node_count);
+    if (draw_percent(d, h->settled))
+        a.node = client % d->scenario->settings.node_count;
+    a.qos = h->qos[draw_below(d, countof(h->qos))];
+    a.pick = draw_below(d, UINT32_MAX);
+    return a;
+}
+
+static void action_add(struct drawing *d, struct habits *h, struct action a)
+{
+    uint32_t count = a.width * a.depth * a.count;
+    if (h->message_count + count > MESSAGES_MAX)
+        a.width = a.depth = a.count = count = 1;
+    h->message_count += count;
+    scenario_add(d->scenario, a);
+    d->length = usec_max(d->length, a.at + (a.kind == ACTION_PUBLISH ? a.duration * a.count : 0));
+}
+
+/* Another client writes the same topics at that moment, or any topics. */
+static void echo_draw(struct drawing *d, struct habits *h, const struct action *of)
+{
+    uint32_t client = draw_below(d, d->scenario->settings.client_count);
+    struct action a = action_begin(d, h, client, of->at + draw_scale(d, 10, 100 * USEC_MSEC));
+    publish_draw(d, h, &a);
+    if (of->kind == ACTION_PUBLISH && of->count == 1 && of->size <= PAYLOAD_BYTES_MIN) {
+        a.family = of->family;
+        a.topic = of->topic;
+        a.has_retain = of->has_retain;
+        a.width = of->width;
+        a.count = 1;
+        a.size = PAYLOAD_BYTES_MIN;
+    }
+    action_add(d, h, a);
+}
+
+/* One client does a few things in quick succession. */
+static void episode_draw(struct drawing *d, struct habits *h)
+{
+    uint32_t client = draw_below(d, h->actor_count);
+    usec_t at = draw_moment(d);
+    usec_t gap_max = DRAW_ONE_OF(d, usec_t, 1, 1, 5 * USEC_MSEC, 200 * USEC_MSEC, USEC_SEC);
+    if (draw_percent(d, h->dawdling)) {
+        struct action a = action_begin(d, h, client, at);
+        a.kind = ACTION_DAWDLE;
+        a.duration = draw_scale(d, 32 * USEC_MSEC, 800 * USEC_MSEC);
+        a.at = usec_until(a.duration / 2, at);
+        action_add(d, h, a);
+    }
+
+    for (uint32_t left = 1 + draw_below(d, 4); left > 0; left--) {
+        struct action a = action_begin(d, h, client, at);
+        step_draw(d, h, &a);
+        action_add(d, h, a);
+        if (draw_percent(d, h->echoes))
+            echo_draw(d, h, &a);
+        at += rng_below(&d->rng, gap_max);
+    }
+
+    if (draw_percent(d, d->world->leaving)) {
+        struct action a = action_begin(d, h, client, at);
+        leave_draw(d, &a);
+        action_add(d, h, a);
+    }
+}
+
+/* An episode comes again and again, so that it meets each phase of a fault, and the episodes of others. */
+static void routine_draw(struct drawing *d, struct habits *h)
+{
+    size_t first = d->scenario->count;
+    episode_draw(d, h);
+    size_t end = d->scenario->count;
+
+    uint64_t count = draw_scale(d, 8, REPETITIONS_MAX);
+    usec_t period = draw_scale(d, 16 * USEC_MSEC, 16 * USEC_SEC / count);
+    bool roams = draw_percent(d, 50);
+    usec_t lead = usec_min(d->scenario->action[first].at, period * count / 2);
+    for (usec_t shift = 0; count > 0; count--) {
+        for (size_t i = first; i < end; i++) {
+            struct action a = d->scenario->action[i];
+            a.at = usec_until(lead, a.at + shift);
+            a.node = roams ? action_begin(d, h, a.client, a.at).node : a.node;
+            a.count = a.count > 0;
+            if (a.kind != ACTION_STALL)
+                action_add(d, h, a);
+        }
+        shift += rng_between(&d->rng, period / 2, period * 3 / 2);
+    }
+}
+
+/* A sensor publishes at a steady pace, from before the faults until after them. */
+static void sensor_draw(struct drawing *d, struct habits *h)
+{
+    uint32_t client = draw_below(d, d->scenario->settings.client_count);
+    struct action a = action_begin(d, h, client, 0);
+    publish_draw(d, h, &a);
+    a.at = a.expiry_sec = 0;
+    a.width = a.depth = 1;
+    a.size = PAYLOAD_BYTES_MIN;
+    a.count = (uint32_t)draw_scale(d, 64, READINGS_MAX);
+    a.duration = usec_max(d->length, d->faults_until + 3 * USEC_SEC) / a.count;
+    action_add(d, h, a);
+}
+
+/* Without subscribers, the publishes of a round would test little. */
+static void opening_draw(struct drawing *d, struct habits *h, uint32_t client)
+{
+    usec_t at = rng_below(&d->rng, 500 * USEC_MSEC);
+    struct action a = action_begin(d, h, client, at);
+    a.kind = ACTION_CONNECT;
+    action_add(d, h, a);
+
+    for (uint32_t left = draw_below(d, 4); left > 0; left--) {
+        a = action_begin(d, h, client, at);
+        subscribe_draw(d, h, &a);
+        action_add(d, h, a);
+    }
+}
+
+void draw_client_actions(struct drawing *d)
+{
+    uint32_t client_count = d->scenario->settings.client_count;
+    struct habits h = habits_draw(d);
+    for (uint32_t client = 0; client < client_count && d->round == 0; client++)
+        opening_draw(d, &h, client);
+    for (uint32_t left = draw_below(d, 3); left > 0; left--)
+        sensor_draw(d, &h);
+    for (uint64_t left = draw_scale(d, 4, 63); left > 0; left--)
+        episode_draw(d, &h);
+    for (uint32_t left = draw_below(d, 5); left > 0; left--)
+        routine_draw(d, &h);
+
+    /* Only a client that returns shows what its session has kept. */
+    usec_t end = d->length + USEC_SEC;
+    for (uint32_t client = 0; client < client_count; client++) {
+        struct action a = action_begin(d, &h, client, end + rng_below(&d->rng, USEC_SEC));
+        a.kind = ACTION_RETURN;
+        if (draw_percent(d, 100 - d->world->leaps / 2))
+            scenario_add(d->scenario, a);
+    }
+}

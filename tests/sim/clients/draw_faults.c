@@ -1,0 +1,109 @@
+/* Draws the faults of a round, and what the operator does in it.  SPDX-License-Identifier: Apache-2.0 */
+#include "sim/clients/worlds.h"
+
+#define FAULT_USEC_MAX (16 * USEC_SEC)
+#define LONG_PERCENT 8 /* of the faults, which outlast all timeouts */
+
+/* Half of the faults are the plain ones that users meet most. */
+static enum action_kind kind_draw(struct drawing *d)
+{
+    if (d->world->faults == FAULTS_PACKETS)
+        return DRAW_ONE_OF(d, enum action_kind, ACTION_LOSS_ALL, ACTION_LOSS_ALL, ACTION_LOSSY,
+                           ACTION_STALL_ONE, ACTION_RESET_ONE, ACTION_RESET_ALL, ACTION_RESET_ALL);
+    if (d->world->faults == FAULTS_LASTING)
+        return DRAW_ONE_OF(d, enum action_kind, ACTION_DISK_HANGS, ACTION_DISK_HANGS,
+                           ACTION_SLOW_DISK, ACTION_DELAY, ACTION_DELAY, ACTION_LOSSY, ACTION_CUT,
+                           ACTION_CUT, ACTION_SMALL_PACKETS, ACTION_NO_NEW_CONNECTIONS, ACTION_DEAF,
+                           ACTION_POWER);
+    if (draw_percent(d, 50))
+        return DRAW_ONE_OF(d, enum action_kind, ACTION_KILL, ACTION_POWER, ACTION_PAUSE,
+                           ACTION_PAUSE, ACTION_ISOLATE, ACTION_ISOLATE, ACTION_PAUSE);
+
+    enum action_kind last = d->world->faults == FAULTS_ANY ? ACTION_CUT_ALL : ACTION_RESET_ALL;
+    return (enum action_kind)rng_between(&d->rng, ACTION_KILL, last);
+}
+
+static uint32_t peer_draw(struct drawing *d, enum action_kind kind, uint32_t node)
+{
+    uint32_t count = d->scenario->settings.node_count;
+    if (kind >= ACTION_DELAY && kind <= ACTION_NO_NEW_CONNECTIONS && draw_percent(d, 50))
+        return node;
+    return (node + 1 + draw_below(d, count - 1)) % count;
+}
+
+static usec_t duration_draw(struct drawing *d, enum action_kind kind)
+{
+    if (d->world->faults == FAULTS_LASTING)
+        return rng_between(&d->rng, 45, 60) * USEC_SEC;
+    if (kind == ACTION_RESET_ONE || kind == ACTION_RESET_ALL)
+        return draw_scale(d, 16 * USEC_MSEC, 2 * USEC_SEC);
+    if (kind == ACTION_LOSSY || kind == ACTION_LOSS_ALL)
+        return draw_scale(d, 4 * USEC_SEC, 40 * USEC_SEC);
+    if (draw_percent(d, LONG_PERCENT))
+        return rng_between(&d->rng, 30, 90) * USEC_SEC;
+
+    /* The nodes hardly notice a fault of less than a second. */
+    return draw_scale(d, draw_percent(d, 30) ? 250 * USEC_MSEC : USEC_SEC, FAULT_USEC_MAX);
+}
+
+static void fault_draw(struct drawing *d, struct action a)
+{
+    a.at = draw_moment(d);
+    a.pick = draw_below(d, UINT32_MAX);
+    a.duration = duration_draw(d, a.kind);
+    scenario_add(d->scenario, a);
+    d->failing_node = a.node;
+    d->faults_until = usec_max(d->faults_until, a.at + a.duration);
+
+    /* The nodes react after a second or some more, and again at the end. */
+    draw_mark_hot(d, a.at);
+    draw_mark_hot(d, a.at + rng_below(&d->rng, usec_min(a.duration, 5 * USEC_SEC) + 1));
+    draw_mark_hot(d, a.at + a.duration);
+    if (d->world->faults != FAULTS_LASTING)
+        return;
+
+    for (usec_t before = 3 * USEC_SEC; before < 10 * USEC_SEC; before += 2 * USEC_SEC)
+        draw_mark_hot(d, a.at + a.duration - before);
+    scenario_add(d->scenario, (struct action){.kind = ACTION_INSPECT,
+                                              .round = d->round,
+                                              .at = a.at + a.duration - 8 * USEC_SEC});
+}
+
+void draw_faults(struct drawing *d)
+{
+    uint32_t node_count = d->scenario->settings.node_count;
+    if (d->world->faults == FAULTS_NONE)
+        return;
+
+    struct action a = {.round = d->round};
+    bool is_alone = d->world->faults == FAULTS_ONE_NODE || d->world->faults == FAULTS_LASTING;
+    uint32_t count = is_alone ? 1 : 1 + draw_below(d, 6);
+    for (uint32_t i = 0; i < count; i++) {
+        a.kind = kind_draw(d);
+        a.node = draw_below(d, node_count);
+        a.peer = peer_draw(d, a.kind, a.node);
+
+        /* Two nodes have a dozen connections, and a race needs the right one to break. */
+        bool is_repeated = a.kind >= ACTION_STALL_ONE && a.kind <= ACTION_RESET_ALL;
+        for (uint32_t left = is_repeated ? 1 + draw_below(d, 6) : 1; left > 0; left--)
+            fault_draw(d, a);
+    }
+}
+
+void draw_operator(struct drawing *d)
+{
+    const struct settings *s = &d->scenario->settings;
+    for (uint32_t left = DRAW_ONE_OF(d, uint32_t, 0, 0, 1, 3, 8); left > 0; left--) {
+        struct action a = {.round = d->round};
+        a.kind = DRAW_ONE_OF(d, enum action_kind, ACTION_SPLIT, ACTION_SPLIT, ACTION_TRANSFER,
+                             ACTION_TRANSFER, ACTION_MERGE);
+        a.at = draw_moment(d);
+        a.node = draw_below(d, s->node_count);
+        a.pick = draw_below(d, UINT32_MAX);
+        if (s->has_wrong_clocks && s->node_count > 1 && draw_percent(d, 25)) {
+            a.kind = ACTION_SET_CLOCK;
+            a.duration = draw_scale(d, USEC_MSEC, 86400 * USEC_SEC);
+        }
+        scenario_add(d->scenario, a);
+    }
+}

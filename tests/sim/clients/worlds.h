@@ -1,0 +1,89 @@
+/* The named worlds, and how a seed becomes a scenario in one of them.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/rng.h"
+#include "sim/clients/scenario.h"
+
+enum fault_mix {
+    FAULTS_NONE,
+    FAULTS_ONE_NODE, /* all faults of a round are at one node, so the others must not suffer */
+    FAULTS_PACKETS,  /* all nodes run, but packets and connections get lost */
+    FAULTS_LASTING,  /* one in each round, for so long that the cluster must get used to it */
+    FAULTS_ANY,
+};
+
+/* A world only shifts chances: each one can draw each action of a client. */
+struct world {
+    const char *name, *description;
+    uint32_t weight; /* among the worlds */
+    enum fault_mix faults;
+    bool is_patient; /* its clients wait for each CONNACK, and end their connections in order */
+
+    /* In percent. */
+    uint32_t retained; /* of the publishes */
+    uint32_t leaving;  /* of the episodes of a client, which then end with its leaving */
+    uint32_t moving;   /* of the steps of a client, in which it connects again */
+    uint32_t members;  /* of the clients, which are in a shared subscription or read a queue */
+    uint32_t leaps;    /* of the later rounds */
+};
+
+extern const struct world worlds[];
+extern const size_t world_count;
+
+/* NULL: no world has this name. */
+const struct world *world_find(const char *name);
+
+/* world: NULL lets the seed choose. */
+void scenario_draw(uint64_t seed, const struct world *world, struct scenario *out);
+
+/* The two steps of scenario_draw, for a caller that needs more rounds. The second adds actions. */
+void settings_draw(uint64_t seed, const struct world *world, struct scenario *out);
+void round_draw(uint32_t round, struct scenario *s);
+
+/* ---- for the files that draw ---- */
+
+#define HOT_MAX 64u
+
+struct drawing {
+    struct rng rng;
+    const struct world *world;
+    struct scenario *scenario;
+    uint32_t round;
+
+    /* A race needs several actions at nearly the same time, so most of them gather at these moments. */
+    usec_t hot[HOT_MAX];
+    size_t hot_count;
+    uint32_t failing_node; /* the latest; clients seek it */
+    usec_t length;         /* of the round */
+    usec_t faults_until;   /* they may outlast it */
+};
+
+static inline bool draw_percent(struct drawing *d, uint32_t percent)
+{
+    return rng_below(&d->rng, 100) < percent;
+}
+
+static inline uint32_t draw_below(struct drawing *d, uint32_t n)
+{
+    return (uint32_t)rng_below(&d->rng, n);
+}
+
+/* Each order of magnitude from `least` to `most` has the same chance. */
+uint64_t draw_scale(struct drawing *d, uint64_t least, uint64_t most);
+
+#define DRAW_ONE_OF(d, type, ...)                                                                  \
+    ((type[]){__VA_ARGS__}[draw_below((d), sizeof((type[]){__VA_ARGS__}) / sizeof(type))])
+
+usec_t draw_moment(struct drawing *d);
+void draw_mark_hot(struct drawing *d, usec_t at);
+
+/* ---- draw_clients.c ---- */
+
+void draw_profiles(struct drawing *d);
+void draw_client_actions(struct drawing *d);
+
+/* ---- draw_faults.c ---- */
+
+void draw_faults(struct drawing *d);
+void draw_operator(struct drawing *d);

@@ -1,0 +1,69 @@
+/* When all clients have left, a node keeps nothing of them. No client can see that, so this is the one
+ * check that looks into the node.  SPDX-License-Identifier: Apache-2.0 */
+#include "broker/core/loop_priv.h"
+#include "directory/directory_priv.h"
+#include "dist/index.h"
+#include "kv/replica/replica_priv.h"
+#include "node/process/node_priv.h"
+#include "retain/retain_priv.h"
+#include "sim/mqtt/simulation.h"
+#include "stores/core/stores_priv.h"
+
+static void expect_none(const char *what, uint64_t count)
+{
+    if (count > 0)
+        play_fail("left over: %s\n%llu of them", what, (unsigned long long)count);
+}
+
+/* A range remembers a cleared retained topic for a minute, and the nodes retain their own figures. */
+static bool count_row(void *arg, struct str key, struct str value)
+{
+    struct retain_message ignored;
+    bool is_of_node = memmem(key.p, key.n, "$SYS/", strlen("$SYS/")) != NULL;
+    *(uint64_t *)arg += !is_of_node && !retain_tombstone_decode(value, &ignored);
+    return true;
+}
+
+static void rows_check(const struct stores *stores, const struct kv_replica *r)
+{
+    const struct kv_store *store = r->home->store;
+    uint64_t count = 0;
+    if (store == stores->store[STORES_TABLE_ACCOUNTS] || !r->is_ready)
+        return;
+
+    struct engine_scan scan = {.space = r->spaces.space, .row = count_row, .arg = &count};
+    must(engine_state_scan(store->state, NULL, &scan) == 0);
+    expect_none(store->conf.name, count);
+}
+
+static void loop_check(const struct broker_loop *l)
+{
+    expect_none("connections", l->conn_count + l->by_conn_id.count);
+    expect_none("bytes that were acknowledged early", l->publish.early_acked_bytes);
+    expect_none("changes of routes", l->route.route_changes.count);
+    expect_none("held publishes",
+                !list_empty(&l->publish.held.waiting) + l->publish.held.qos0_count);
+    expect_none("lookups",
+                !list_empty(&l->route.lookups.unsent) + l->route.lookups.in_flight_count);
+    expect_none("attached sessions", l->stores->live_sessions.count);
+    expect_none("owners and claims",
+                l->stores->directory->entry.count + l->stores->directory->claim.count);
+}
+
+void leftovers_check(struct node *n)
+{
+    uint64_t cached_bytes = 0; /* idle topics leave the cache of routes only after a minute */
+    for (unsigned i = 0; i < n->loop_count; i++) {
+        loop_check(&n->broker->loop[i]);
+        cached_bytes += n->broker->loop[i].route.targets.bytes;
+    }
+    expect_none("bytes of the budget", budget_used(&n->broker->memory) - cached_bytes);
+
+    struct dist_index_stat index;
+    dist_index_stat(n->stores->index, &index);
+    expect_none("routes", index.node_routes + index.inbox_routes + index.members + index.groups);
+
+    for (unsigned i = 0; i < n->loop_count; i++)
+        list_each_item (r, &n->kv->loop[i].replicas, struct kv_replica, link)
+            rows_check(n->stores, r);
+}
