@@ -4,8 +4,9 @@ Some hypervisors take back each free block of 2 MiB. The next use of such a page
 otherwise, and the guest counts that as processor time of the thread: one copy of 8 MiB then takes 60 ms instead of 4."""
 import mmap
 
-RESERVE_BYTES = 2 << 30  # three nodes, their data and the load
+RESERVE_BYTES = 5 << 30  # three nodes, their data, the load, and the buffers of thousands of sockets
 STRIDE_BYTES = 256 << 10
+MADV_POPULATE_WRITE = 23
 
 
 def available_bytes() -> int:
@@ -19,8 +20,11 @@ def reserve_pages() -> mmap.mmap:
     size = min(RESERVE_BYTES, available_bytes() // 2) // STRIDE_BYTES * STRIDE_BYTES
     area = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
     area.madvise(mmap.MADV_NOHUGEPAGE)
-    for at in range(0, size, mmap.PAGESIZE):
-        area[at] = 1
+    try:
+        area.madvise(MADV_POPULATE_WRITE)
+    except OSError:  # before Linux 5.14
+        for at in range(0, size, mmap.PAGESIZE):
+            area[at] = 1
 
     for at in range(0, size, STRIDE_BYTES):
         area.madvise(mmap.MADV_DONTNEED, at + mmap.PAGESIZE, STRIDE_BYTES - mmap.PAGESIZE)
