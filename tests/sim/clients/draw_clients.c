@@ -42,6 +42,7 @@ static void profile_draw(struct drawing *d, struct profile *p)
     p->will_has_retain = draw_percent(d, 70);
     p->will_qos = draw_below(d, 3);
     p->has_birth = draw_percent(d, 50);
+    p->birth_has_retain = draw_percent(d, 75);
     p->birth_qos = draw_below(d, 3);
     p->is_eager = draw_percent(d, 20);
     p->resubscribes = draw_percent(d, 75);

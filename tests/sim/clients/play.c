@@ -100,8 +100,10 @@ void play_wind_down(void)
 {
     static const struct action come_back = {.kind = ACTION_RETURN};
     is_winding_down = true;
-    for (uint32_t i = 0; i < play.settings->client_count; i++)
+    for (uint32_t i = 0; i < play.settings->client_count; i++) {
+        tasks_drop(clients[i]);
         client_act(clients[i], &come_back, /*is_repetition=*/false);
+    }
 }
 
 bool play_is_at_rest(void)

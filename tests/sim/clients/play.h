@@ -36,7 +36,7 @@ _Noreturn void play_fail(const char *format, ...) print_like(1, 2);
 void play_plan(const struct action *first, const struct action *end,
                void (*other)(const struct action *a));
 
-/* Skips the actions that are still to come, and lets each client connect. */
+/* Skips the actions that are still to come or to do, and lets each client connect. */
 void play_wind_down(void);
 
 /* Tells whether all clients have done their tasks and got their answers. */

@@ -24,7 +24,7 @@ struct profile {
     uint32_t keep_alive_sec, receive_max, packet_max;
     bool has_will, will_has_retain;
     uint32_t will_qos, will_delay_sec;
-    bool has_birth; /* it publishes a retained message on the topic of its will when it connects */
+    bool has_birth, birth_has_retain; /* it publishes on the topic of its will when it connects */
     uint32_t birth_qos;
     bool is_eager;        /* it sends before its CONNACK */
     bool resubscribes;    /* when it finds no session */

@@ -118,7 +118,7 @@ void tasks_open(struct sim_client *c, bool has_session)
         opening_add(c, (struct history_line){.kind = HISTORY_PUBLISH,
                                              .topic = topic_of(c, TOPIC_STATE, 0),
                                              .qos = c->profile->birth_qos,
-                                             .retain = 1,
+                                             .retain = c->profile->birth_has_retain,
                                              .size = BIRTH_BYTES});
 }
 

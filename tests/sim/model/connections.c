@@ -118,8 +118,11 @@ static void check_end(struct model *m, const struct connection *c)
 
     bool is_half_broken = has_fault_named(m, "delay", end) || has_fault_named(m, "lossy", end);
     const char *special = is_healthy(m, end) ? NULL : open_retained_kind(m, c);
-    if (c->session && !is_persistent(c) && has_just_recovered(m, c->ended_at))
-        special = "disconnected: when another node returns";
+    if (c->session && !is_persistent(c) &&
+        (has_just_recovered(m, c->ended_at) || has_fault_named(m, "small-packets", end)))
+        special = "disconnected: another node is half broken or returns";
+    if (c->session && is_concerned(m, c->connect->node, life_of(c)) && !is_healthy(m, end))
+        special = "disconnected: another node fails, after its own";
     if (!c->session && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX && is_half_broken &&
         !cured_fault(m, c->connect->node, life_of(c)))
         special = "refused: another node is half broken";

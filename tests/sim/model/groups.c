@@ -274,6 +274,8 @@ static void check_lanes(struct model *m, const struct group *g)
             const char *kind = early->line->qos > late->line->qos
                                    ? "order: group, QoS 1 passes QoS 2"
                                    : "order: group";
+            if (d->line->dup && before->line->qos == 2)
+                kind = "order: group, QoS 2 passes a returned job";
             if (is_too_large_for_a_member(g, early))
                 kind = "order: group, too large for a member";
             model_report(m, d->line->at, kind, "%s gets message %u of %s after %s got %u",

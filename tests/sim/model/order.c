@@ -19,6 +19,11 @@ static bool is_earlier(const struct connection *early, const struct connection *
     return late->session && early->connect->at + MODEL_RIVAL_USEC < late->connect->at;
 }
 
+static bool has_prompt_connack(const struct connection *c)
+{
+    return c->accepted_at < c->connect->at + MODEL_PROMPT_USEC;
+}
+
 /* Tells whether `early` has to come before `late`, which is of the same client and topic. */
 static bool must_precede(const struct model *m, const struct message *early,
                          const struct message *late)
@@ -29,10 +34,11 @@ static bool must_precede(const struct model *m, const struct message *early,
                early->send_count == 1;
 
     /* GUARANTEES, "The picture of a connected application": "A will comes before the birth of the next
-     * connection. [...] Only messages without RETAIN before that one can pass the will." */
+     * connection. The CONNACK waits up to 9 seconds for the will." Only after that time can messages
+     * without RETAIN pass it. */
     if (is_will(early))
-        return late->line->retain && early->line->delay == 0 &&
-               is_earlier(early->connection, late->connection);
+        return (late->line->retain || has_prompt_connack(late->connection)) &&
+               early->line->delay == 0 && is_earlier(early->connection, late->connection);
 
     return early->line < late->line && early->line->qos == late->line->qos &&
            (!may_be_late(m, early) || is_left_behind(m, early));
@@ -88,6 +94,14 @@ static void check_stream(struct model *m, const struct client *client, const str
                 report(m, d, before);
 }
 
+static bool is_stored_before(const struct message *early, const struct message *late)
+{
+    if (early->answered_at < late->effect.from)
+        return true;
+    return early->connection == late->connection &&
+           !has_rival(early, (struct span){early->effect.from, late->effect.until});
+}
+
 /* The order also holds for the retained message that a SUBSCRIBE has asked for. */
 static void check_copy(struct model *m, const struct delivery *copy)
 {
@@ -97,13 +111,11 @@ static void check_copy(struct model *m, const struct delivery *copy)
 
     m->focus = (struct focus){.client = copy->connection->client, .topic = early->topic};
     array_each (late, early->topic->messages) {
-        if (late->line <= early->line || late->connection != early->connection ||
-            !late->line->retain)
+        if (late->line <= early->line || !late->line->retain || !is_stored_before(early, late))
             continue;
         array_each (d, late->deliveries)
             if (d->connection == copy->connection && d->line < copy->line &&
-                d->line->qos == copy->line->qos &&
-                !has_rival(early, (struct span){early->effect.from, late->effect.until}))
+                d->line->qos == copy->line->qos)
                 model_report(m, copy->line->at, "order: retained copy",
                              "%s gets the retained message %u on %s after %u", d->line->client,
                              early->line->message, early->topic->name, late->line->message);

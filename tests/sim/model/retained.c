@@ -196,6 +196,15 @@ static bool went_to_earlier_connection(const struct message *msg, const struct c
     return has_gone;
 }
 
+#define LOST_PUSH "wrong picture: QoS 0, persistent session, failure"
+
+static bool may_be_lost_push(const struct model *m, const struct state *s,
+                             const struct connection *c, const struct subscription *sub)
+{
+    return is_persistent(c) && (s->stored->line->qos == 0 || sub->line->qos == 0) &&
+           !is_healthy(m, s->stored->effect);
+}
+
 static bool is_in_a_group(const struct client *client)
 {
     array_each (sub, client->subscriptions)
@@ -218,8 +227,9 @@ static void check_picture(struct model *m, const struct state *s, const struct c
 
     /* GUARANTEES, "The rule": "A new subscription gets all matching retained messages." */
     if (!last) {
+        bool is_live = sub->line < s->stored->line && may_be_lost_push(m, s, c, sub);
         if (sub->connection == c && sub->line->handling == 0)
-            model_report(m, s->at, "missing: retained",
+            model_report(m, s->at, is_live ? LOST_PUSH : "missing: retained",
                          "%s never gets the retained message %u on %s", c->client->name,
                          number_of(s->stored), s->topic->name);
         return;
@@ -235,9 +245,8 @@ static void check_picture(struct model *m, const struct state *s, const struct c
         str_copy(kind, sizeof kind, STR("wrong picture: cleared topic"));
     else if (last->line->dup && last->line->qos == 1)
         str_copy(kind, sizeof kind, STR("wrong picture: duplicate of QoS 1"));
-    else if (is_persistent(c) && (s->stored->line->qos == 0 || sub->line->qos == 0) &&
-             !is_healthy(m, s->stored->effect))
-        str_copy(kind, sizeof kind, STR("wrong picture: QoS 0, persistent session, failure"));
+    else if (may_be_lost_push(m, s, c, sub))
+        str_copy(kind, sizeof kind, STR(LOST_PUSH));
     else if (went_to_earlier_connection(s->stored, c))
         str_copy(kind, sizeof kind, STR("wrong picture: resumed session"));
     else if (is_in_a_group(c->client))

@@ -31,6 +31,7 @@ static struct {
     cluster_link_reply_cb *fn;
     void *arg;
     struct uuid to;
+    usec_t hedge_after, timeout;
     struct directory_message message; /* its strings are not valid */
 } call[CALLS_MAX];                    /* calls that wait for their reply */
 static unsigned call_count;
@@ -89,6 +90,8 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
     (void)l, (void)out_id;
     must(call_count < CALLS_MAX && directory_decode(c->payload, &call[call_count].message));
     call[call_count].to = c->peer;
+    call[call_count].hedge_after = c->hedge_after;
+    call[call_count].timeout = c->timeout;
     call[call_count].fn = cb;
     call[call_count++].arg = arg;
     return 0;
@@ -283,6 +286,25 @@ START_TEST(timeouts_during_a_stall_do_not_count_against_other_nodes)
     call[call_count].fn(call[call_count].arg, CLUSTER_LINK_E_TIMEOUT, STR(""));
     ck_assert(is_responsive(1));
     ck_assert(!accepts_claim(0));
+}
+END_TEST
+
+START_TEST(sick_node_is_no_registrar)
+{
+    struct uuid chosen = directory_registrar_choose(d, STR("t"), STR("c")).node;
+    view.member[chosen.b[0]].flags = CLUSTER_FLAG_UNRESPONSIVE;
+    struct uuid next = directory_registrar_choose(d, STR("t"), STR("c")).node;
+    ck_assert(!uuid_eq(&next, &chosen));
+}
+END_TEST
+
+/* Otherwise a node behind one broken link would count as failed, and keep a second connection. */
+START_TEST(takeover_tries_a_third_node_before_it_gives_up)
+{
+    send_to(1, DIRECTORY_DISCONNECT);
+    ck_assert_uint_eq(call_count, 1);
+    ck_assert_uint_gt(call[0].hedge_after, 0);
+    ck_assert_uint_lt(call[0].hedge_after, call[0].timeout);
 }
 END_TEST
 
@@ -730,6 +752,8 @@ TCase *test_case_members(void)
     tcase_add_test(t, node_becomes_registrar_when_no_live_node_is_one);
     tcase_add_test(t, node_without_a_majority_does_not_become_registrar);
     tcase_add_test(t, timeouts_during_a_stall_do_not_count_against_other_nodes);
+    tcase_add_test(t, sick_node_is_no_registrar);
+    tcase_add_test(t, takeover_tries_a_third_node_before_it_gives_up);
     tcase_add_test(t, late_claim_ends_no_newer_connection);
     tcase_add_test(t, registered_connection_ends_only_for_a_later_claim);
     tcase_add_test(t, repeated_claim_does_not_replace_one_that_arrived_later);

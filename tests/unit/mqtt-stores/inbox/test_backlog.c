@@ -119,6 +119,22 @@ START_TEST(queue_of_format_2_continues_in_format_3)
 }
 END_TEST
 
+START_TEST(long_queue_of_format_2_is_read_first)
+{
+    struct fixture w;
+    struct inbox_attach a = attach_of("c", 1);
+    a.limit = 300;
+    fixture_open(&w);
+    struct inbox_ref ref = attach(&w, &a);
+    while (insert(&w, &ref, 1, "old", 0, 0) == INBOX_OK)
+        continue;
+    insert_many(&w, &ref, 1);
+    ck_str(read_backlog(&w, &ref, false, 299), STR("299:old|300:old"));
+    ck_str(read_backlog(&w, &ref, false, 301), STR("301:01234567"));
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(disk_budget_stops_the_largest_queue)
 {
     struct fixture w;
@@ -307,6 +323,29 @@ START_TEST(many_queues_are_deleted_by_small_commands)
 }
 END_TEST
 
+START_TEST(remembered_exchanges_are_deleted_by_small_commands)
+{
+    enum { SESSION_COUNT = 12, PUBLISHER_COUNT = 100, ID_LEN = 4000 };
+    static char client[ID_LEN + 1];
+    struct fixture w;
+    memset(client, 'c', ID_LEN);
+    fixture_open(&w);
+    for (unsigned i = 0; i < SESSION_COUNT; i++) {
+        client[0] = (char)('a' + i);
+        struct inbox_ref ref = away_client(&w, client);
+        for (uint64_t publisher = 1; publisher <= PUBLISHER_COUNT; publisher++)
+            ck_assert_uint_eq(insert_exchange(&w, &ref, publisher, 1, 1), INBOX_OK);
+        inbox_command_purge(&w.command, ref.tenant, ref.client);
+        apply(&w);
+    }
+    ck_assert_uint_gt(w.r.row_count, SESSION_COUNT * PUBLISHER_COUNT);
+
+    delete_in_small_commands(&w, BY_OPERATOR);
+    ck_assert_uint_eq(w.r.row_count, 0);
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(long_identifier_makes_steps_shorter)
 {
     static char client[4001];
@@ -417,12 +456,14 @@ Suite *inbox_backlog_suite(void)
     tcase_add_test(t, queue_is_longer_than_the_packet_identifiers);
     tcase_add_test(t, commit_frees_the_bytes_up_to_its_offset);
     tcase_add_test(t, queue_of_format_2_continues_in_format_3);
+    tcase_add_test(t, long_queue_of_format_2_is_read_first);
     tcase_add_test(t, disk_budget_stops_the_largest_queue);
     tcase_add_test(t, long_keys_count_only_in_format_7);
     tcase_add_test(t, bytes_of_a_tenant_in_other_ranges_count);
     tcase_add_test(t, exchanges_of_many_publishers_are_stored_once);
     tcase_add_test(t, rows_of_an_ended_queue_are_deleted_in_steps);
     tcase_add_test(t, many_queues_are_deleted_by_small_commands);
+    tcase_add_test(t, remembered_exchanges_are_deleted_by_small_commands);
     tcase_add_test(t, long_identifier_makes_steps_shorter);
     tcase_add_test(t, long_identifiers_make_no_large_command);
     tcase_add_test(t, rows_of_a_fast_drain_are_deleted_later);

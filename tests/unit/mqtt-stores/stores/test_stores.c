@@ -405,6 +405,24 @@ START_TEST(large_fetch_waits_for_memory)
 }
 END_TEST
 
+START_TEST(few_rows_pass_the_backlogs_of_a_fleet)
+{
+    enum { FLEET_COUNT = 2000 };
+    static struct answer fleet[FLEET_COUNT];
+    struct answer a;
+    struct stores_session s = attach(1, false, &a);
+    insert(&s, STR("stored"), &a);
+    for (size_t i = 0; i < FLEET_COUNT; i++)
+        stores_fetch(client[1], &s, false, 1, 10, on_fetched, &fleet[i]);
+
+    CALL_AND_WAIT(a, stores_fetch_few(client[1], &s, 1, 10, on_fetched, &a));
+    ck_assert_uint_eq(a.count, 1);
+    ck_assert(!fleet[FLEET_COUNT / 2].is_done);
+    for (size_t i = 0; i < FLEET_COUNT; i++)
+        wait_for(&fleet[i]);
+}
+END_TEST
+
 /* The commit deletes the shared message between the two steps of the fetch. */
 START_TEST(fetch_continues_behind_a_deleted_shared_message)
 {
@@ -726,6 +744,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, large_payloads_are_returned_whole);
     tcase_add_test(t, large_push_becomes_a_fetch_without_memory);
     tcase_add_loop_test(t, large_fetch_waits_for_memory, 0, 2);
+    tcase_add_test(t, few_rows_pass_the_backlogs_of_a_fleet);
     tcase_add_loop_test(t, fetch_continues_behind_a_deleted_shared_message, 0, 4);
     tcase_add_test(t, unused_read_ahead_is_freed);
     tcase_add_test(t, release_of_an_unknown_packet_id_is_refused);
