@@ -78,9 +78,7 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
         else
             w.Put(slice(change[i].key), slice(change[i].value));
     }
-    leveldb::WriteOptions o;
-    o.sync = is_synced;
-    Status s = of(t)->db->Write(o, &w);
+    Status s = of(t)->compactor->write(&w, is_synced);
     written.bytes = w.ApproximateSize();
     of(t)->compactor->wrote(written);
     return of(t)->env->error() < 0 ? of(t)->env->error() : error_of(s);
@@ -91,7 +89,9 @@ int level_get(struct engine_table *t, const void *snap, struct str key, struct b
     leveldb::ReadOptions o;
     o.snapshot = static_cast<const leveldb::Snapshot *>(snap);
     std::string value;
+    uintptr_t begun = of(t)->compactor->begin_read();
     Status s = of(t)->db->Get(o, slice(key), &value);
+    of(t)->compactor->end_read(begun);
     if (s.IsNotFound())
         return ENGINE_STATE_E_NONE;
     if (s.ok())
@@ -114,10 +114,12 @@ leveldb::Iterator *iter(struct engine_cursor *c)
     return reinterpret_cast<leveldb::Iterator *>(c);
 }
 
-/* Each of the 16 parts of LevelDB's cache keeps its newest block, however large its row is. */
-void prune_oversized_cache(void *arg, void *)
+void end_cursor(void *arg, void *begun)
 {
     const auto *t = static_cast<const table *>(arg);
+    t->compactor->end_read(reinterpret_cast<uintptr_t>(begun));
+
+    /* Each of the 16 parts of LevelDB's cache keeps its newest block, however large its row is. */
     if (t->cache->TotalCharge() > 2 * t->cache_bytes)
         t->cache->Prune();
 }
@@ -128,8 +130,9 @@ struct engine_cursor *level_cursor(struct engine_table *t, const void *snap)
     o.snapshot = static_cast<const leveldb::Snapshot *>(snap);
     /* The measurement of a range has no snapshot, and reads each row once. */
     o.fill_cache = snap != nullptr;
+    uintptr_t begun = of(t)->compactor->begin_read();
     leveldb::Iterator *it = of(t)->db->NewIterator(o);
-    it->RegisterCleanup(prune_oversized_cache, of(t), nullptr);
+    it->RegisterCleanup(end_cursor, of(t), reinterpret_cast<void *>(begun));
     return reinterpret_cast<struct engine_cursor *>(it);
 }
 
@@ -179,14 +182,15 @@ uint64_t level_size(struct engine_table *t, struct str from, struct str to)
 {
     leveldb::Range range(slice(from), slice(to));
     uint64_t n = 0;
+    uintptr_t begun = of(t)->compactor->begin_read();
     of(t)->db->GetApproximateSizes(&range, 1, &n);
+    of(t)->compactor->end_read(begun);
     return n;
 }
 
 int level_cut(struct engine_table *t)
 {
-    /* an empty write makes LevelDB start a new write buffer */
-    return error_of(of(t)->db->Write(leveldb::WriteOptions(), nullptr));
+    return error_of(of(t)->compactor->write(nullptr));
 }
 
 void level_close(struct engine_table *t)

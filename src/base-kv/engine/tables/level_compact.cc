@@ -98,7 +98,9 @@ void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteB
     leveldb::ReadOptions options;
     options.fill_cache = false;
     std::string value;
+    uintptr_t begun = begin_read();
     uint64_t bytes = db_->Get(options, key, &value).ok() ? key.size() + value.size() : 0;
+    end_read(begun);
     /* LevelDB merges a file after 100 reads in vain. Beside value files, only rows of an older format are large. */
     bool is_small = has_value_files && value.size() < ENGINE_VALUE_BYTES_MIN;
     small_distance_ =
@@ -167,6 +169,33 @@ const leveldb::Snapshot *engine_level_compactor::snapshot()
     return snapshot;
 }
 
+/* -- Any thread */
+
+/* LevelDB joins writes that wait at the same time, and then forgets a request for a new write buffer
+ * among them. So they wait here. */
+leveldb::Status engine_level_compactor::write(leveldb::WriteBatch *batch, bool is_synced)
+{
+    leveldb::WriteOptions options;
+    options.sync = is_synced;
+    std::lock_guard<std::mutex> hold(write_mutex_);
+    return db_->Write(options, batch);
+}
+
+uintptr_t engine_level_compactor::begin_read() const
+{
+    return step_edges_;
+}
+
+void engine_level_compactor::end_read(uintptr_t begun)
+{
+    if (begun % 2 == 0 && begun == step_edges_)
+        return;
+
+    std::lock_guard<std::mutex> hold(mutex_);
+    has_unused_files_ = true;
+    cond_.notify_all();
+}
+
 /* With the mutex, because the next snapshot may get the same address. */
 void engine_level_compactor::release(const leveldb::Snapshot *snapshot)
 {
@@ -177,13 +206,12 @@ void engine_level_compactor::release(const leveldb::Snapshot *snapshot)
 
 /* -- The thread that compacts */
 
-/* Writes the write buffer to a table. */
+/* Makes LevelDB write its write buffer to a table, and remove the files that nobody reads. */
 void engine_level_compactor::flush()
 {
-    leveldb::Slice last(LAST_KEY);
     written_bytes_ = 0;
     if (!env_->is_damaged())
-        db_->CompactRange(&last, &last);
+        (void)write(nullptr); /* the next write of the state gets the same error */
 }
 
 bool engine_level_compactor::has_many_long_keys() const
@@ -204,10 +232,13 @@ bool engine_level_compactor::wait_until_due()
     std::unique_lock<std::mutex> hold(mutex_);
     auto has_work = [this] { return is_stopping_ || new_bytes_ >= NEW_BYTES_MIN; };
     while (!has_work()) {
-        cond_.wait(hold, [&] { return has_work() || written_bytes_ >= NEW_BYTES_MIN; });
+        cond_.wait(hold, [&] {
+            return has_work() || has_unused_files_ || written_bytes_ >= NEW_BYTES_MIN;
+        });
         uint64_t calm_max = written_bytes_ + CALM_BYTES_MAX;
         if (cond_.wait_for(hold, calm_, has_work) || written_bytes_ > calm_max)
             continue;
+        has_unused_files_ = false;
         hold.unlock();
         flush(); /* the end of a burst would stay in memory, and in the log that a start replays */
         hold.lock();
@@ -230,8 +261,6 @@ void engine_level_compactor::run()
         cache_->Prune();
         if (!sleep() || env_->is_damaged())
             return;
-        /* A scan may have used the old files. LevelDB removes them only at its next compaction. */
-        flush();
     }
 }
 
@@ -295,12 +324,15 @@ void engine_level_compactor::compact_step(const sample *first, const sample *las
     for (const sample *s = first; s <= last; s++)
         if (s->bytes > 0)
             beside.Delete(s->key + unused_suffix_);
-    if (!db_->Write(leveldb::WriteOptions(), &beside).ok())
+    /* CompactRange asks for a new write buffer too, but its request does not pass `write`. */
+    if (!write(&beside).ok() || !write(nullptr).ok())
         return; /* the next write of the state gets the same error */
     std::string end_key = last->key + unused_suffix_;
     leveldb::Slice begin(first->key), end(end_key);
     limit_writer(put_bytes_ + STEP_WRITE_BYTES);
+    step_edges_++;
     db_->CompactRange(&begin, &end);
+    step_edges_++;
     limit_writer(UINT64_MAX);
     report_lag();
     for (const sample *s = first; s <= last; s++) {
@@ -311,5 +343,5 @@ void engine_level_compactor::compact_step(const sample *first, const sample *las
         samples_.erase(known);
         finished.Delete(SAMPLE_PREFIX + s->key);
     }
-    (void)db_->Write(leveldb::WriteOptions(), &finished);
+    (void)write(&finished);
 }

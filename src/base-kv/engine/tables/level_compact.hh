@@ -13,7 +13,9 @@
  * and never reach the levels with the dead rows. Deletions end by themselves, and count only with long keys.
  * C6 Views wait behind a stopped writer. So the owner is warned in time, and slows the source of the rows.
  * C7 A long key fills a block, so it is also in the index of its file, which stays in memory. That holds for
- * a deletion too. The compactor does not wait for calm while many of them are written. */
+ * a deletion too. The compactor does not wait for calm while many of them are written.
+ * C8 A reader keeps the files that a step replaces, and LevelDB removes files only after a flush or a
+ * compaction. So a reader that has overlapped a step asks for a flush when it ends. */
 #pragma once
 
 #include <atomic>
@@ -57,8 +59,13 @@ class engine_level_compactor final
     void wrote(const written &write);
     const leveldb::Snapshot *snapshot();
 
-    /* Any thread may call. */
+    /* Any thread may call. All writes pass here; an empty pointer starts a new write buffer. */
+    leveldb::Status write(leveldb::WriteBatch *batch, bool is_synced = false);
     void release(const leveldb::Snapshot *snapshot);
+
+    /* C8: call them around each read, and pass the result of the first to the second. */
+    uintptr_t begin_read() const;
+    void end_read(uintptr_t begun);
 
   private:
     struct sample {
@@ -97,7 +104,7 @@ class engine_level_compactor final
     std::vector<sample> unwritten_;
     struct rng random_;
 
-    std::mutex mutex_, lag_mutex_;
+    std::mutex mutex_, lag_mutex_, write_mutex_;
     std::map<std::string, sample> samples_;
     std::map<const leveldb::Snapshot *, uint64_t>
         snapshots_;                          /* with the last write that each sees */
@@ -105,6 +112,8 @@ class engine_level_compactor final
     uint64_t long_key_bytes_ = 0; /* written since the last compaction began */
     std::atomic<uint64_t> written_bytes_{0}; /* since the last flush */
     std::atomic<uint64_t> put_bytes_{0}, put_bytes_max_{UINT64_MAX}; /* C5 */
+    std::atomic<uintptr_t> step_edges_{0}; /* C8: begins and ends of steps; odd during one */
+    bool has_unused_files_ = false;        /* C8 */
     std::atomic<bool> is_stopping_{false};
     std::condition_variable cond_;
     std::thread thread_;

@@ -212,6 +212,44 @@ START_TEST(a_view_only_delays_the_compaction)
 }
 END_TEST
 
+/* The scan begins after the deletion, so its view holds no row back. Its cursor holds the files. */
+START_TEST(the_end_of_a_long_scan_frees_the_files)
+{
+    restart(10 * CALM);
+    put_rows(1);
+    delete_rows(1);
+    struct engine_view *backup = take_view();
+    struct engine_iter *scan = engine_iter_new(state, backup, 2, STR(""), STR(""));
+    while (engine_state_file_bytes(state, 1, STR(""), STR("")) > USED_MAX)
+        usleep(1000);
+    usleep(20 * CALM);
+
+    engine_iter_free(scan);
+    engine_view_free(state, backup);
+    wait_until_used(USED_MAX);
+}
+END_TEST
+
+/* The deletions are still in the write buffer, and other writes are in the queue of LevelDB. */
+START_TEST(a_steady_writer_does_not_keep_deletions_from_the_compaction)
+{
+    conf.write_buffer_bytes = 32 << 20;
+    restart(CALM);
+    for (unsigned round = 0; round < 3; round++) {
+        put_rows(1);
+        engine_view_free(state, take_view());
+        while (engine_state_total_bytes(state) < (uint64_t)ROWS * ROW_BYTES - REST_MAX)
+            usleep(1000);
+        delete_rows(1);
+        while (disk_used(conf.fs, conf.dir) > REST_MAX) {
+            for (unsigned i = 0; i < 1000; i++)
+                engine_state_sync(state, NULL, 0);
+            engine_view_free(state, take_view());
+        }
+    }
+}
+END_TEST
+
 START_TEST(a_small_part_of_the_rows_frees_its_space)
 {
     for (uint64_t space = 3; space < 9; space++)
@@ -329,6 +367,8 @@ static TCase *all_tests(const char *name, void (*set_up)(void))
     tcase_add_test(t, deleted_long_keys_do_not_wait_for_calm);
     tcase_add_test(t, a_restart_does_not_forget_deleted_rows);
     tcase_add_test(t, a_view_only_delays_the_compaction);
+    tcase_add_test(t, the_end_of_a_long_scan_frees_the_files);
+    tcase_add_test(t, a_steady_writer_does_not_keep_deletions_from_the_compaction);
     tcase_add_test(t, a_small_part_of_the_rows_frees_its_space);
     tcase_add_test(t, a_writer_at_full_speed_does_not_keep_deleted_rows);
     tcase_add_test(t, a_restart_drops_the_rows_of_an_unfinished_snapshot);
