@@ -26,7 +26,8 @@
  * discards messages, and would empty the queue of the whole group. */
 #define RETURN_WAIT_USEC USEC_SEC
 #define COMMAND_BYTES 256u /* of a command without its names */
-#define WINDOW_BYTES (2u << 20)
+/* About a thousand commands. A replica may apply those of all loops of the cluster in one turn. */
+#define WINDOW_BYTES (256u << 10)
 #define OWN_WINDOW_BYTES (4u << 10)
 #define VERIFY_USEC (10 * USEC_SEC) /* the queue cannot tell a node that it takes for dead */
 
