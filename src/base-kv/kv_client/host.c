@@ -2,8 +2,6 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "kv_client/client_priv.h"
 
-#define ANSWERING_USEC_MIN (10 * USEC_MSEC)
-
 struct kv_client_host *kv_client_host_new(const struct kv_client_host_conf *conf,
                                           const struct kv_client_loop_conf *loop,
                                           unsigned loop_count)
@@ -70,8 +68,7 @@ static bool deliver_requests(struct kv_client_loop *l)
     struct net_loop *net = l->conf.net;
     if (l->answering.turn != net_loop_now(net)) {
         l->answering.turn = net_loop_now(net);
-        l->answering.until =
-            usec_max(NET_LOOP_LONG_TURN_USEC, net_loop_turn_usec(net) + ANSWERING_USEC_MIN);
+        l->answering.until = net_loop_slice_end(net);
     }
 
     while (!list_empty(&l->done_requests)) {

@@ -83,6 +83,7 @@ void net_loop_expect_output(struct net_loop *l, size_t bytes);
 /* All connections of a loop wait while a turn lasts.  So work that input can make large stops after this
  * time, and continues in the next turn. */
 #define NET_LOOP_LONG_TURN_USEC (25 * USEC_MSEC)
+#define NET_LOOP_SLICE_USEC_MIN (10 * USEC_MSEC)
 
 /* A stream has a million small items in a second, so the clock is read only before some of them.
  * The arguments describe the items so far. */
@@ -94,6 +95,14 @@ static inline bool net_loop_is_clock_due(size_t item_count, size_t bytes)
 static inline bool net_loop_is_turn_long(const struct net_loop *l)
 {
     return net_loop_turn_usec(l) >= NET_LOOP_LONG_TURN_USEC;
+}
+
+/* The net_loop_turn_usec at which work stops that was put off in an earlier turn.  It gets the rest of a
+ * short turn, and a part of a long one, so that new input cannot starve it.  Several kinds of such work
+ * may meet in one turn. */
+static inline usec_t net_loop_slice_end(const struct net_loop *l)
+{
+    return usec_max(NET_LOOP_LONG_TURN_USEC, net_loop_turn_usec(l) + NET_LOOP_SLICE_USEC_MIN);
 }
 
 /* The time of the cluster since 1970.  Stored and replicated times, and times that are compared

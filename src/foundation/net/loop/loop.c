@@ -24,7 +24,6 @@
 
 #define READ_BUFFER_BYTES (128u << 10)
 #define WRITTEN_BYTES_PER_USEC 512u /* to sockets, with TLS */
-#define TIMER_SLICE_USEC (NET_LOOP_LONG_TURN_USEC / 2)
 #define DISCARDED_BYTES_MAX (1u << 20)
 #define GRACE_RETRY_USEC (5 * USEC_MSEC)    /* delays only the release of unlinked memory */
 #define DATE_DIFF_USEC_MAX (10 * USEC_MSEC) /* the clocks are read one after the other */
@@ -291,14 +290,12 @@ static void timers_fire(struct net_loop *l)
     if (heap_deadline(&l->timers) > l->now || l->has_ended_timers)
         return;
 
-    usec_t slice_end = net_loop_turn_usec(l) + TIMER_SLICE_USEC;
+    usec_t slice_end = net_loop_slice_end(l);
     while (heap_deadline(&l->timers) <= l->now) {
         struct net_timer *t = container_of(heap_top(&l->timers), struct net_timer, node);
         heap_del(&l->timers, &t->node);
         t->fn(t->arg, l->now);
-
-        usec_t spent = net_loop_turn_usec(l);
-        if (spent >= slice_end && spent >= NET_LOOP_LONG_TURN_USEC)
+        if (net_loop_turn_usec(l) >= slice_end)
             return;
     }
 }

@@ -89,7 +89,7 @@ static void on_timer(void *arg, usec_t now)
     usec_t began = net_loop_turn_usec(l->net);
 
     l->is_giving_turns = true;
-    continue_queue(l, &waiting->light, began + NET_LOOP_LONG_TURN_USEC);
+    continue_queue(l, &waiting->light, net_loop_slice_end(l->net));
     continue_queue(l, &waiting->heavy, began + BROKER_INPUT_SLICE_USEC);
     l->is_giving_turns = false;
 

@@ -372,7 +372,7 @@ static void deliver_arrived(struct broker_loop *l, usec_t until)
 static void on_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
-    deliver_arrived(l, net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC);
+    deliver_arrived(l, net_loop_slice_end(l->net));
 
     /* One long turn can be a pause of the host. A second one is the work of these messages. */
     if (!list_empty(&l->deliver.loop_link.arrived))

@@ -186,7 +186,7 @@ static void give_turns_at(struct broker_loop *l, enum broker_gate gate)
 {
     struct broker_admission *a = &l->publish.admission;
     struct gate *g = &a->gate[gate];
-    usec_t now = broker_loop_now(l), until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
+    usec_t now = broker_loop_now(l), until = net_loop_slice_end(l->net);
 
     for (struct gate_flow *f; (f = gate_next_turn(g, now)) != NULL;) {
         give_turn(container_of(f - gate, struct broker_flows, at));

@@ -221,7 +221,7 @@ static void retry(struct broker_loop *l)
 {
     enum stores_index_state index = stores_index_state_get(l->stores);
     usec_t now = broker_loop_now(l);
-    usec_t until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
+    usec_t until = net_loop_slice_end(l->net);
     enum hold_verdict verdict;
     for (struct broker_waiting *w; (w = next_decided(l, index, &verdict)) != NULL;) {
         const struct broker_targets *targets = hold_match(w, verdict);

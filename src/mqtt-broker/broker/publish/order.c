@@ -290,7 +290,7 @@ static void retry_each(struct broker_loop *l)
 static void on_retry_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
-    l->publish.retry_until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
+    l->publish.retry_until = net_loop_slice_end(l->net);
     do {
         l->publish.has_next_turn = false;
         retry_each(l);

@@ -102,7 +102,7 @@ static void on_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct broker_senders *all = &l->publish.senders;
-    usec_t until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
+    usec_t until = net_loop_slice_end(l->net);
 
     l->is_giving_turns = true;
     list_pop_each (s, &all->put_off, struct sender, put_off) {

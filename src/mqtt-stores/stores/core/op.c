@@ -100,7 +100,7 @@ bool stores_op_postpone(struct stores_op *op, void (*resume)(struct stores_op *o
 static void on_postponed_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
-    usec_t until = net_loop_turn_usec(c->net) + NET_LOOP_LONG_TURN_USEC;
+    usec_t until = net_loop_slice_end(c->net);
     while (!list_empty(&c->postponed) && net_loop_turn_usec(c->net) < until) {
         struct stores_op *op =
             container_of(list_pop_front(&c->postponed), struct stores_op, retrying);
