@@ -26,7 +26,7 @@ bool broker_job_is_last_attempt(const struct broker_job *job)
 static void job_end(struct broker_job *job, enum member_verdict verdict)
 {
     struct broker_member *m = job->member;
-    broker_conn_mark_dirty(m->conn);
+    broker_member_wake(m);
     broker_job_finish(job, verdict);
     /* Without a role, it would get the job again at once. */
     if (m->machine.role == MEMBER_NO_ROLE && !member_has_stopped(&m->machine))

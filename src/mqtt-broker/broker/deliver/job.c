@@ -9,6 +9,14 @@
 
 #define RETRY_USEC (200 * USEC_MSEC)
 
+void broker_member_wake(struct broker_member *m)
+{
+    m->has_news = true;
+    if (list_empty(&m->awake_link))
+        list_push_back(&m->conn->deliver.members->awake, &m->awake_link);
+    broker_conn_mark_dirty(m->conn);
+}
+
 void broker_job_take(struct broker_member *m, const struct stores_delivery *d)
 {
     struct broker_job *job = mem_alloc(sizeof(*job) + d->lease.holder.n);
@@ -94,7 +102,7 @@ void broker_member_stop(struct broker_member *m, bool needs_successor)
 {
     member_stop(&m->machine, needs_successor);
     broker_jobs_free(m, MEMBER_WAITING);
-    broker_conn_mark_dirty(m->conn);
+    broker_member_wake(m);
 }
 
 void broker_member_kick(struct broker_member *m, enum session_end_cause cause, uint8_t reason,

@@ -32,11 +32,18 @@ struct broker_member_wait {
     void *arg;
 };
 
+/* The members of a connection. A gateway has ten thousand, so a turn visits only those that are awake. */
+struct broker_members {
+    struct list all;
+    struct list awake;    /* those that have sent a job longest ago come first */
+    struct list unsent;   /* their commands wait for the window of the loop */
+    size_t command_bytes; /* of the commands that have no answer */
+};
+
 struct broker_member {
     struct member machine;
-    struct broker_member *next;  /* of the connection */
-    struct broker_member **link; /* points to it in that list */
-    struct broker_conn *conn;    /* referenced */
+    struct list link, awake_link, unsent_link; /* in broker_members */
+    struct broker_conn *conn;                  /* referenced */
     struct broker_member_options options;
     struct str_owned handled; /* owns options.handled */
     struct definition_queue terms;
@@ -62,6 +69,7 @@ struct broker_member {
     uint8_t refusal;   /* a reason code for SUBACK; 0: none */
     bool is_querying;  /* for the routes of its group, or the definition of its queue */
     bool delays_detach;
+    bool has_news;        /* since the last visit began */
     size_t command_bytes; /* 0: it waits for no answer to a command */
     size_t name_len;
     char name[]; /* of the queue */
@@ -105,6 +113,9 @@ static inline void broker_job_move(struct broker_job *job, enum member_stage sta
 {
     member_move(&job->member->machine, &job->base, stage);
 }
+
+/* Call it when anything has happened to the member. The end of the turn then does what its state allows. */
+void broker_member_wake(struct broker_member *m);
 
 void broker_job_take(struct broker_member *m, const struct stores_delivery *d);
 void broker_job_release_message(struct broker_job *job);

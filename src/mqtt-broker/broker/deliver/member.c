@@ -2,6 +2,7 @@
  * reader.c passes the jobs to the session.
  *
  * 1. The next connection of the client waits until the queue knows what this one has acknowledged.
+ * 2. A member is awake while it has news, or depends on the session of its connection.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/member_priv.h"
@@ -95,10 +96,29 @@ static void options_set(struct broker_member *m, const struct broker_member_opti
     m->options.handled = m->handled.view;
 }
 
-static void on_return_wait_over(void *conn, usec_t now)
+static void on_return_wait_over(void *member, usec_t now)
 {
     (void)now;
-    broker_conn_mark_dirty(conn);
+    broker_member_wake(member);
+}
+
+static struct broker_members *members_ensure(struct broker_conn *c)
+{
+    if (c->deliver.members)
+        return c->deliver.members;
+
+    struct broker_members *members = mem_new(sizeof *members);
+    list_init(&members->all);
+    list_init(&members->awake);
+    list_init(&members->unsent);
+    c->deliver.members = members;
+    return members;
+}
+
+static void members_free_if_empty(struct broker_conn *c)
+{
+    if (list_empty(&c->deliver.members->all))
+        c->deliver.members = mem_free(c->deliver.members);
 }
 
 static struct broker_member *member_create(struct broker_conn *c, struct str filter,
@@ -118,17 +138,15 @@ static struct broker_member *member_create(struct broker_conn *c, struct str fil
     list_init(&m->dead_letters);
     list_init(&m->waits);
     broker_turn_init(m);
-    net_timer_init(&m->return_timer, on_return_wait_over, c);
-    m->link = &c->deliver.members;
-    m->next = c->deliver.members;
-    if (m->next)
-        m->next->link = &m->next;
-    c->deliver.members = m;
+    net_timer_init(&m->return_timer, on_return_wait_over, m);
+    list_init(&m->awake_link);
+    list_init(&m->unsent_link);
+    list_push_back(&members_ensure(c)->all, &m->link);
     session_force_charge(c->session, sizeof *m + m->name_len);
     map_put(&l->deliver.members.by_filter, filter_hash(c, filter), m);
     map_put(&l->deliver.members.by_id, m->id, m);
     broker_conn_ref(c);
-    broker_conn_mark_dirty(c);
+    broker_member_wake(m);
     timer_arm(l, VERIFY_USEC);
     return m;
 }
@@ -136,9 +154,9 @@ static struct broker_member *member_create(struct broker_conn *c, struct str fil
 /* The caller drops the reference to the connection. */
 static void member_free(struct broker_member *m)
 {
-    *m->link = m->next;
-    if (m->next)
-        m->next->link = m->link;
+    list_del(&m->link);
+    list_del(&m->awake_link);
+    list_del(&m->unsent_link);
     session_uncharge_for_host(m->conn->session, sizeof *m + m->name_len);
     must(map_del(&m->conn->loop->deliver.members.by_filter,
                  filter_hash(m->conn, broker_member_filter(m)), m));
@@ -187,7 +205,7 @@ static void give_up_claims(struct broker_member *m)
 void broker_member_acknowledged(void *lease, uint8_t reason, uint32_t overtaken)
 {
     struct broker_job *job = lease;
-    broker_conn_mark_dirty(job->member->conn);
+    broker_member_wake(job->member);
     member_note_overtaken(&job->member->machine, overtaken);
     if (reason >= 0x80)
         broker_job_refused(job, reason);
@@ -198,7 +216,7 @@ void broker_member_acknowledged(void *lease, uint8_t reason, uint32_t overtaken)
 /* Also plans the next turn of the member. */
 static enum member_answer take_outcome(struct broker_member *m, enum outcome outcome)
 {
-    broker_conn_mark_dirty(m->conn);
+    broker_member_wake(m);
     if (outcome == OUTCOME_OK)
         return MEMBER_OK;
     broker_member_retry_later(m);
@@ -238,7 +256,7 @@ bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_lease
     member_announce(&m->machine, leased->next_number);
     if (d && member_expects(&m->machine, d->seq) && has_room(m))
         broker_job_take(m, d);
-    broker_conn_mark_dirty(m->conn);
+    broker_member_wake(m);
     return true;
 }
 
@@ -248,11 +266,13 @@ static void command_begin(struct broker_member *m, const struct member_command *
 {
     member_send(&m->machine, command);
     m->command_bytes = COMMAND_BYTES + m->name_len + session_client_id(m->conn->session).n;
+    m->conn->deliver.members->command_bytes += m->command_bytes;
     m->conn->loop->deliver.members.command_bytes += m->command_bytes;
 }
 
 static void command_end(struct broker_member *m, enum outcome outcome)
 {
+    m->conn->deliver.members->command_bytes -= m->command_bytes;
     m->conn->loop->deliver.members.command_bytes -= m->command_bytes;
     m->command_bytes = 0;
     member_answered(&m->machine, take_outcome(m, outcome));
@@ -342,7 +362,15 @@ static void send_progress(struct broker_member *m, const struct member_command *
     m->subscriber_count = 0;
 }
 
-static void send_requests(struct broker_member *m, bool may_send_command)
+/* A connection in ten thousand groups leaves all of them at once. So the commands of a loop share a window.
+ * A connection passes a full one while it has little in it; otherwise its own answers continue it. */
+static bool may_send_command(const struct broker_conn *c)
+{
+    return c->deliver.members->command_bytes < OWN_WINDOW_BYTES ||
+           c->loop->deliver.members.command_bytes < WINDOW_BYTES;
+}
+
+static void send_requests(struct broker_member *m)
 {
     struct broker_conn *c = m->conn;
     struct stores_session ref = broker_member_ref(m);
@@ -359,12 +387,17 @@ static void send_requests(struct broker_member *m, bool may_send_command)
         command.may_wait = false;
     if (member_must_hurry(&m->machine))
         stores_hurry(c->loop->stores, &ref);
-    if (command.kind == MEMBER_NO_COMMAND || !may_send_command)
+    if (command.kind == MEMBER_NO_COMMAND)
         return;
-    if (command.kind == MEMBER_JOIN)
+
+    if (!may_send_command(c)) {
+        if (list_empty(&m->unsent_link))
+            list_push_back(&c->deliver.members->unsent, &m->unsent_link);
+    } else if (command.kind == MEMBER_JOIN) {
         send_join(m, &command);
-    else
+    } else {
         send_progress(m, &command);
+    }
 }
 
 /* In the old data format, the messages of a group went to the inboxes of its members. They are older
@@ -375,29 +408,12 @@ static bool may_have_older_messages(const struct broker_conn *c)
     return reader && !reader->is_past_old_format && reader->next_seq < reader->known_seq;
 }
 
-/* Turns the list of members so that this one is the last. */
-static void make_last(struct broker_member *m)
-{
-    struct broker_member **first = &m->conn->deliver.members, *last = m;
-    if (!m->next)
-        return;
-    while (last->next)
-        last = last->next;
-
-    last->next = *first;
-    last->next->link = &last->next;
-    *first = m->next;
-    (*first)->link = first;
-    m->next = NULL;
-}
-
 /* The members share the send window. They take turns, so that a backlog cannot starve the other queues. */
-static void begin_jobs(struct broker_conn *c)
+static void begin_jobs(struct broker_members *members)
 {
-    struct broker_member *served = NULL;
     struct list ready;
     list_init(&ready);
-    for (struct broker_member *m = c->deliver.members; m; m = m->next) {
+    list_each_item (m, &members->awake, struct broker_member, awake_link) {
         broker_turn_notify(m);
         list_push_back(&ready, &m->ready);
     }
@@ -405,69 +421,68 @@ static void begin_jobs(struct broker_conn *c)
         struct broker_job *job = broker_job_first(m, MEMBER_WAITING);
         if (!job || !broker_reader_begin(m, job))
             continue;
-        served = m;
         list_push_back(&ready, &m->ready);
+        list_del(&m->awake_link);
+        list_push_back(&members->awake, &m->awake_link);
     }
-    if (served)
-        make_last(served);
 }
 
-/* Does what the state of the member allows. Returns false when it can be freed. */
-static bool member_advance(struct broker_member *m, bool may_send_command)
+/* Tells whether it waits for something that wakes only its connection. */
+static bool depends_on_session(const struct broker_member *m)
 {
-    broker_member_finish_stored(m);
-    if (m->machine.state != MEMBER_GONE) {
-        send_requests(m, may_send_command);
-        return true;
-    }
-    give_up_claims(m);
-    broker_member_end_waits(m);
+    return broker_job_first(m, MEMBER_WAITING) || broker_job_first(m, MEMBER_PASSED_ON) ||
+           m->passed_on > 0 || broker_turn_is_notice_due(m) || m->machine.state == MEMBER_GONE;
+}
+
+static bool is_needed(const struct broker_member *m)
+{
     return !member_is_done(&m->machine) || m->is_querying || m->turn.beat_count > 0 ||
            broker_topic_question_is_waiting(m->question);
 }
 
-/* A connection in ten thousand groups leaves all of them at once. So the commands of a loop share a window.
- * A connection passes a full one while it has little in it; otherwise its own answers continue it. */
-static void advance_all(struct broker_conn *c, size_t own_bytes)
+/* Does what the state of the member allows. It may free it. */
+static void member_advance(struct broker_member *m)
 {
-    const struct broker_loop *l = c->loop;
-    struct broker_member *last_sender = NULL;
-    bool may_send = true;
-    for (struct broker_member *m = c->deliver.members, *next; m; m = next) {
-        size_t before = m->command_bytes;
-        may_send = own_bytes < OWN_WINDOW_BYTES || l->deliver.members.command_bytes < WINDOW_BYTES;
-        bool is_needed = member_advance(m, may_send);
-        next = m->next;
-        if (!is_needed) {
-            member_free(m);
-            broker_conn_unref(c);
-        } else if (m->command_bytes > before) {
-            own_bytes += m->command_bytes;
-            last_sender = m;
-        }
+    struct broker_conn *c = m->conn;
+    broker_member_finish_stored(m);
+    if (m->machine.state != MEMBER_GONE) {
+        send_requests(m);
+    } else {
+        give_up_claims(m);
+        broker_member_end_waits(m);
     }
 
-    /* Busy members at the head of the list must not starve the others. */
-    if (!may_send && last_sender)
-        make_last(last_sender);
+    if (!is_needed(m)) {
+        member_free(m);
+        broker_conn_unref(c);
+    } else if (!m->has_news && !depends_on_session(m)) {
+        list_del(&m->awake_link);
+    }
 }
 
 void broker_member_turn_end(struct broker_conn *c)
 {
+    struct broker_members *members = c->deliver.members;
     broker_conn_ref(c);
-    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+    list_each_item (m, &members->awake, struct broker_member, awake_link) {
+        m->has_news = false;
         if (m->machine.needs_successor)
             create_successor(m);
-
-    size_t command_bytes = 0;
-    for (struct broker_member *m = c->deliver.members; m; m = m->next) {
-        broker_role_update(m);
-        command_bytes += m->command_bytes;
     }
+    list_each_item (m, &members->awake, struct broker_member, awake_link)
+        broker_role_update(m);
 
     if (c->subscribing == 0 && !may_have_older_messages(c))
-        begin_jobs(c);
-    advance_all(c, command_bytes);
+        begin_jobs(members);
+
+    /* Those that have waited come first, so that busy members cannot starve them. */
+    while (!list_empty(&members->unsent) && may_send_command(c))
+        member_advance(
+            container_of(list_pop_front(&members->unsent), struct broker_member, unsent_link));
+    list_each_item (m, &members->awake, struct broker_member, awake_link)
+        member_advance(m);
+
+    members_free_if_empty(c);
     broker_conn_unref(c);
 }
 
@@ -509,12 +524,12 @@ void broker_member_subscribe(struct broker_conn *c, struct str filter,
     if (m->has_declined && !str_eq(m->options.handled, options->handled))
         broker_member_stop(m, /*needs_successor=*/true);
     options_set(m, options);
+    broker_member_wake(m);
 
     bool must_join = net_timer_is_set(&m->return_timer) || (m->is_named && m->attach_seq == 0);
     if (must_join) { /* the SUBACK needs its result */
         net_timer_del(c->loop->net, &m->return_timer);
         member_resume(&m->machine, /*must_verify=*/false);
-        broker_conn_mark_dirty(c);
     }
 
     /* An earlier SUBSCRIBE for the same filter may still be refused. */
@@ -544,7 +559,10 @@ bool broker_member_has_other_filter(const struct broker_conn *c, const struct co
 
 void broker_member_put_denied(const struct broker_conn *c, struct buf *out)
 {
-    for (const struct broker_member *m = c->deliver.members; m; m = m->next)
+    if (!broker_member_exists(c))
+        return;
+
+    list_each_item (m, &c->deliver.members->all, const struct broker_member, link)
         if (m->refusal == CODEC_MQTT_RC_NOT_AUTHORIZED)
             buf_printf(out, "%.*s\n", STR_ARG(broker_member_filter(m)));
 }
@@ -572,7 +590,10 @@ void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*
 
 void broker_member_conn_ended(struct broker_conn *c, bool is_by_client)
 {
-    for (struct broker_member *m = c->deliver.members; m; m = m->next) {
+    if (!broker_member_exists(c))
+        return;
+
+    list_each_item (m, &c->deliver.members->all, struct broker_member, link) {
         broker_member_stop(m, /*needs_successor=*/false);
         if (is_by_client)
             broker_job_blame_first(m);
@@ -595,7 +616,7 @@ static void on_timer(void *arg, usec_t now)
         l->deliver.members.verify_at = usec_add(now, VERIFY_USEC);
     for (struct broker_member *m; (m = map_next(&l->deliver.members.by_id, &at)) != NULL;) {
         if (m->machine.is_paused || is_verify_due)
-            broker_conn_mark_dirty(m->conn);
+            broker_member_wake(m);
         member_resume(&m->machine, is_verify_due);
     }
     if (l->deliver.members.by_id.count > 0)
@@ -617,8 +638,11 @@ void broker_member_init(struct broker_loop *l)
 void broker_member_deinit(struct broker_loop *l)
 {
     size_t at;
-    for (struct broker_member *m; at = 0, (m = map_next(&l->deliver.members.by_id, &at)) != NULL;)
+    for (struct broker_member *m; at = 0, (m = map_next(&l->deliver.members.by_id, &at)) != NULL;) {
+        struct broker_conn *c = m->conn;
         member_free(m);
+        members_free_if_empty(c);
+    }
     map_deinit(&l->deliver.members.by_id);
     map_deinit(&l->deliver.members.by_filter);
     net_timer_del(l->net, &l->deliver.members.timer);

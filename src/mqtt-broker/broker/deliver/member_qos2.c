@@ -42,7 +42,7 @@ static void store_done(void *arg, const struct stores_inserted *r)
     struct broker_member *m = job->member;
     struct stores_receiver holder;
     uint32_t sub_id;
-    broker_conn_mark_dirty(m->conn);
+    broker_member_wake(m);
     if (r->outcome != OUTCOME_OK) {
         broker_job_free(job);
         broker_member_stop(m, /*needs_successor=*/true);
@@ -65,18 +65,21 @@ static void look_for_unread_jobs(struct broker_conn *c)
     if (!broker_inbox_reader_look(c))
         return;
 
-    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+    list_each_item (m, &c->deliver.members->awake, struct broker_member, awake_link)
         list_each_item (job, &m->machine.jobs[MEMBER_PASSED_ON], struct broker_job, base.link)
             job->is_looked_for = job->msg == NULL && job->end_seq == 0;
 }
 
 void broker_member_on_inbox_end(struct broker_conn *c)
 {
-    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+    if (!broker_member_exists(c))
+        return;
+
+    list_each_item (m, &c->deliver.members->awake, struct broker_member, awake_link)
         list_each_item (job, &m->machine.jobs[MEMBER_PASSED_ON], struct broker_job, base.link)
             if (job->is_looked_for && job->end_seq == 0) {
                 broker_job_finish(job, MEMBER_DONE);
-                broker_conn_mark_dirty(c);
+                broker_member_wake(m);
             }
 }
 
@@ -103,7 +106,7 @@ void broker_member_finish_stored(struct broker_member *m)
 /* The session reads its jobs in order, so the unread ones are at the end of the list. */
 void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d)
 {
-    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+    list_each_item (m, &c->deliver.members->awake, struct broker_member, awake_link)
         for (struct list *it = m->machine.jobs[MEMBER_PASSED_ON].prev;
              it != &m->machine.jobs[MEMBER_PASSED_ON]; it = it->prev) {
             struct broker_job *job = container_of(it, struct broker_job, base.link);

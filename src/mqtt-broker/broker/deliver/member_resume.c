@@ -65,18 +65,30 @@ void broker_member_resume_later(struct broker_conn *c)
                              on_session_read, resume);
 }
 
-void broker_member_reauthorize(struct broker_conn *c)
+static void reauthorize_named(struct broker_conn *c)
 {
-    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+    list_each_item (m, &c->deliver.members->all, struct broker_member, link)
         if (m->is_named && !member_has_stopped(&m->machine))
             broker_terms_reauthorize(m);
+}
+
+static void reauthorize_groups(struct broker_conn *c)
+{
+    list_each_item (m, &c->deliver.members->all, struct broker_member, link)
+        if (!m->is_named && !member_has_stopped(&m->machine) &&
+            !is_allowed(c, broker_member_filter(m), m->options.qos))
+            broker_member_stop(m, /*needs_successor=*/false);
+}
+
+void broker_member_reauthorize(struct broker_conn *c)
+{
+    if (broker_member_exists(c))
+        reauthorize_named(c);
     if (!c->is_open || !session_is_persistent(c->session))
         return;
     if (c->deliver.reader->has_denied_group)
         broker_member_resume_later(c);
     c->deliver.reader->has_denied_group = false;
-    for (struct broker_member *m = c->deliver.members; m; m = m->next)
-        if (!m->is_named && !member_has_stopped(&m->machine) &&
-            !is_allowed(c, broker_member_filter(m), m->options.qos))
-            broker_member_stop(m, /*needs_successor=*/false);
+    if (broker_member_exists(c))
+        reauthorize_groups(c);
 }

@@ -14,7 +14,7 @@ static void on_subscribers_counted(void *arg, enum outcome outcome, uint32_t cou
 {
     struct broker_member *m = arg;
     m->is_querying = false;
-    broker_conn_mark_dirty(m->conn);
+    broker_member_wake(m);
     if (outcome == OUTCOME_OK && m->has_denied) {
         m->subscriber_count = count;
         member_set_role(&m->machine, m->machine.role);

@@ -36,7 +36,7 @@ struct broker_deliver_conn {
     bool is_asker;                /* as a publisher, it has asked for room */
     uint32_t retained_first_pages;      /* that are being read for the client */
     struct broker_inbox_reader *reader; /* NULL: it has no inbox */
-    struct broker_member *members;      /* take the messages of its shared subscriptions */
+    struct broker_members *members;     /* NULL: it reads no shared subscription or named queue */
     struct broker_overtaken *overtaken; /* while retained messages are read */
     struct broker_drops *drops;         /* NULL: none */
     struct list behind;  /* in the list of the loop while messages wait for the client */

@@ -76,7 +76,7 @@ static void on_definition(void *arg, enum outcome outcome, const struct stores_s
 {
     struct broker_member *m = arg;
     m->is_querying = false;
-    broker_conn_mark_dirty(m->conn);
+    broker_member_wake(m);
     if (member_has_stopped(&m->machine))
         return;
     if (outcome == OUTCOME_E_NO_SESSION) {
@@ -117,7 +117,7 @@ void broker_terms_reauthorize(struct broker_member *m)
 {
     if (m->definition.n == 0) {
         member_resume(&m->machine, /*must_verify=*/false);
-        broker_conn_mark_dirty(m->conn);
+        broker_member_wake(m);
     } else if (m->turn.is_active && !may_read_named(m)) {
         broker_member_kick(m, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED,
                            "the access rules deny the queue");

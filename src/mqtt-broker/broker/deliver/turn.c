@@ -21,7 +21,7 @@ static void on_beat(void *arg, enum outcome outcome, bool is_active)
 {
     struct broker_member *m = arg;
     m->turn.beat_count--;
-    broker_conn_mark_dirty(m->conn);
+    broker_member_wake(m);
     if (m->machine.state == MEMBER_GONE)
         return;
     if (outcome == OUTCOME_E_CONFLICT) {
@@ -57,10 +57,15 @@ void broker_turn_joined(struct broker_member *m)
         on_timer(m, broker_loop_now(m->conn->loop));
 }
 
+bool broker_turn_is_notice_due(const struct broker_member *m)
+{
+    return m->turn.is_active && !m->turn.is_notified && m->options.wants_notice &&
+           !member_has_stopped(&m->machine);
+}
+
 void broker_turn_notify(struct broker_member *m)
 {
-    if (!m->turn.is_active || m->turn.is_notified || !m->options.wants_notice ||
-        member_has_stopped(&m->machine))
+    if (!broker_turn_is_notice_due(m))
         return;
     m->turn.is_notified = true;
     (void)broker_member_send(

@@ -12,4 +12,5 @@ void broker_turn_joined(struct broker_member *m);
 void broker_turn_note_active(struct broker_member *m);
 /* Tells the client that it is the active reader, if that is due. */
 void broker_turn_notify(struct broker_member *m);
+bool broker_turn_is_notice_due(const struct broker_member *m);
 void broker_turn_removed(struct broker_member *m);
