@@ -210,6 +210,13 @@ static void on_connack(struct sim_client *c, const struct packet *p)
 
 /* ---- its turns ---- */
 
+static void on_suback(struct sim_client *c, const struct packet *p)
+{
+    client_record(c,
+                  (struct history_line){.kind = HISTORY_SUBACK, .packet = p->id, .code = p->code});
+    play_greet(c, c->last_filter);
+}
+
 static void on_packet(struct sim_client *c, const struct packet *p)
 {
     if (p->type == PACKET_CONNACK)
@@ -217,8 +224,7 @@ static void on_packet(struct sim_client *c, const struct packet *p)
     else if (p->type == PACKET_DISCONNECT)
         connection_fail(c, "broken", p->code);
     else if (p->type == PACKET_SUBACK || p->type == PACKET_UNSUBACK)
-        client_record(
-            c, (struct history_line){.kind = HISTORY_SUBACK, .packet = p->id, .code = p->code});
+        on_suback(c, p);
     else if (p->type == PACKET_PINGRESP)
         c->ping_count--;
     else

@@ -35,6 +35,10 @@ struct sim_client {
     usec_t deadline;
     usec_t stalled_until, dawdles_until, unconfirmed_until;
 
+    usec_t greets_until;
+    uint32_t greeting_qos;
+    const char *last_filter; /* of its SUBSCRIBE or UNSUBSCRIBE */
+
     struct list tasks; /* that it has not sent */
     size_t task_count;
     struct list subscriptions; /* the tasks that it repeats in a new session */
@@ -78,6 +82,9 @@ void former_drop(struct sim_client *c);
 void client_act(struct sim_client *c, const struct action *a, bool is_repetition);
 
 void client_publish(struct sim_client *c, struct history_line line);
+
+/* Publishes on a topic of the filter, if the scenario has asked the client for that. */
+void client_greet(struct sim_client *c, const char *filter);
 
 /* Puts the birth before the other tasks, and the subscriptions if it has to repeat them. */
 void tasks_open(struct sim_client *c, bool has_session);

@@ -47,9 +47,9 @@ static void profile_draw(struct drawing *d, struct profile *p)
     p->is_eager = draw_percent(d, 20);
     p->resubscribes = draw_percent(d, 75);
     p->ack_usec = draw_percent(d, 30) ? draw_scale(d, 100, 20 * USEC_MSEC) : 0;
-    p->patience_usec =
-        draw_percent(d, 30) ? draw_scale(d, 250 * USEC_MSEC, 4 * USEC_SEC) : 20 * USEC_SEC;
-    p->patience_usec = d->world->is_patient ? 20 * USEC_SEC : p->patience_usec;
+    p->patience_usec = draw_percent(d, d->world->impatient)
+                           ? draw_scale(d, 250 * USEC_MSEC, 4 * USEC_SEC)
+                           : 20 * USEC_SEC;
     p->keeps_pubrecs = draw_percent(d, 50);
     p->is_visitor = draw_percent(d, 15);
     p->retry_usec = draw_scale(d, USEC_MSEC, 2 * USEC_SEC);
@@ -306,6 +306,17 @@ static void sensor_draw(struct drawing *d, struct habits *h)
     action_add(d, h, a);
 }
 
+/* A backend sends a device its first command as soon as that has subscribed. */
+static void greeter_draw(struct drawing *d, struct habits *h)
+{
+    uint32_t client = draw_below(d, d->scenario->settings.client_count);
+    struct action a = action_begin(d, h, client, 0);
+    a.kind = ACTION_GREET;
+    a.qos = a.qos > 0 ? a.qos : 1;
+    a.duration = usec_max(d->length, d->faults_until);
+    action_add(d, h, a);
+}
+
 /* Without subscribers, the publishes of a round would test little. */
 static void opening_draw(struct drawing *d, struct habits *h, uint32_t client)
 {
@@ -333,6 +344,8 @@ void draw_client_actions(struct drawing *d)
         episode_draw(d, &h);
     for (uint32_t left = draw_below(d, 5); left > 0; left--)
         routine_draw(d, &h);
+    for (uint32_t left = DRAW_ONE_OF(d, uint32_t, 0, 1, 3); left > 0; left--)
+        greeter_draw(d, &h);
 
     /* Only a client that returns shows what its session has kept. */
     usec_t end = d->length + USEC_SEC;

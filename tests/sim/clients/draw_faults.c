@@ -9,7 +9,8 @@ static enum action_kind kind_draw(struct drawing *d)
 {
     if (d->world->faults == FAULTS_PACKETS)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_LOSS_ALL, ACTION_LOSS_ALL, ACTION_LOSSY,
-                           ACTION_STALL_ONE, ACTION_RESET_ONE, ACTION_RESET_ALL, ACTION_RESET_ALL);
+                           ACTION_STALL_ONE, ACTION_RESET_ONE, ACTION_RESET_ALL, ACTION_RESET_ALL,
+                           ACTION_FULL_LANES, ACTION_FULL_LANES);
     if (d->world->faults == FAULTS_LASTING)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_DISK_HANGS, ACTION_DISK_HANGS,
                            ACTION_SLOW_DISK, ACTION_DELAY, ACTION_DELAY, ACTION_LOSSY, ACTION_CUT,
@@ -37,7 +38,7 @@ static usec_t duration_draw(struct drawing *d, enum action_kind kind)
         return rng_between(&d->rng, 45, 60) * USEC_SEC;
     if (kind == ACTION_RESET_ONE || kind == ACTION_RESET_ALL)
         return draw_scale(d, 16 * USEC_MSEC, 2 * USEC_SEC);
-    if (kind == ACTION_LOSSY || kind == ACTION_LOSS_ALL)
+    if (kind == ACTION_LOSSY || kind == ACTION_LOSS_ALL || kind == ACTION_FULL_LANES)
         return draw_scale(d, 4 * USEC_SEC, 40 * USEC_SEC);
     if (draw_percent(d, LONG_PERCENT))
         return rng_between(&d->rng, 30, 90) * USEC_SEC;
@@ -46,14 +47,37 @@ static usec_t duration_draw(struct drawing *d, enum action_kind kind)
     return draw_scale(d, draw_percent(d, 30) ? 250 * USEC_MSEC : USEC_SEC, FAULT_USEC_MAX);
 }
 
-static void fault_draw(struct drawing *d, struct action a)
+static void fault_add(struct drawing *d, struct action a)
 {
-    a.at = draw_moment(d);
     a.pick = draw_below(d, UINT32_MAX);
-    a.duration = duration_draw(d, a.kind);
     scenario_add(d->scenario, a);
     d->failing_node = a.node;
     d->faults_until = usec_max(d->faults_until, a.at + a.duration);
+}
+
+/* Most races of a returning node are in its first moments. */
+static void hiccups_draw(struct drawing *d)
+{
+    struct action a = {.round = d->round, .at = USEC_SEC};
+    a.node = a.peer = draw_below(d, d->scenario->settings.node_count);
+    a.kind =
+        DRAW_ONE_OF(d, enum action_kind, ACTION_PAUSE, ACTION_PAUSE, ACTION_ISOLATE, ACTION_DEAF);
+    d->hot_count = 0;
+    for (uint32_t left = 3 + draw_below(d, 6); left > 0; left--) {
+        a.duration = draw_scale(d, 600 * USEC_MSEC, 3 * USEC_SEC);
+        fault_add(d, a);
+        draw_mark_hot(d, a.at + rng_below(&d->rng, a.duration));
+        draw_mark_hot(d, a.at + a.duration);
+        a.at += a.duration + draw_scale(d, 500 * USEC_MSEC, 4 * USEC_SEC);
+    }
+    d->length = d->faults_until + USEC_SEC;
+}
+
+static void fault_draw(struct drawing *d, struct action a)
+{
+    a.at = draw_moment(d);
+    a.duration = duration_draw(d, a.kind);
+    fault_add(d, a);
 
     /* The nodes react after a second or some more, and again at the end. */
     draw_mark_hot(d, a.at);
@@ -74,6 +98,10 @@ void draw_faults(struct drawing *d)
     uint32_t node_count = d->scenario->settings.node_count;
     if (d->world->faults == FAULTS_NONE)
         return;
+    if (d->world->faults == FAULTS_HICCUPS) {
+        hiccups_draw(d);
+        return;
+    }
 
     struct action a = {.round = d->round};
     bool is_alone = d->world->faults == FAULTS_ONE_NODE || d->world->faults == FAULTS_LASTING;

@@ -96,6 +96,13 @@ void play_plan(const struct action *first, const struct action *end,
     }
 }
 
+void play_greet(const struct sim_client *subscriber, const char *filter)
+{
+    for (uint32_t i = 0; i < play.settings->client_count && !is_winding_down; i++)
+        if (clients[i] != subscriber)
+            client_greet(clients[i], filter);
+}
+
 void play_wind_down(void)
 {
     static const struct action come_back = {.kind = ACTION_RETURN};

@@ -36,6 +36,10 @@ _Noreturn void play_fail(const char *format, ...) print_like(1, 2);
 void play_plan(const struct action *first, const struct action *end,
                void (*other)(const struct action *a));
 
+/* The client has got a SUBACK or UNSUBACK, which must hold for the very next message of another one. */
+struct sim_client;
+void play_greet(const struct sim_client *subscriber, const char *filter);
+
 /* Skips the actions that are still to come or to do, and lets each client connect. */
 void play_wind_down(void);
 

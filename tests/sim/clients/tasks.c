@@ -78,6 +78,12 @@ static void subscribe_add(struct sim_client *c, const struct action *a)
     task_add(c, (struct task){.line = line});
 }
 
+static void greeting_begin(struct sim_client *c, const struct action *a)
+{
+    c->greets_until = sys_now() + a->duration;
+    c->greeting_qos = a->qos;
+}
+
 void client_act(struct sim_client *c, const struct action *a, bool is_repetition)
 {
     if (is_repetition && c->task_count > SERIES_BACKLOG_MAX)
@@ -87,6 +93,8 @@ void client_act(struct sim_client *c, const struct action *a, bool is_repetition
         publishes_add(c, a);
     else if (a->kind == ACTION_SUBSCRIBE || a->kind == ACTION_UNSUBSCRIBE)
         subscribe_add(c, a);
+    else if (a->kind == ACTION_GREET)
+        greeting_begin(c, a);
     else if (a->is_sudden)
         list_push_front(&c->tasks, &task_new(c, (struct task){.action = a})->link);
     else
@@ -98,6 +106,22 @@ void client_publish(struct sim_client *c, struct history_line line)
 {
     task_add(c, (struct task){.line = line});
     client_wake(c);
+}
+
+void client_greet(struct sim_client *c, const char *filter)
+{
+    if (c->state != CLIENT_CONNECTED || c->greets_until <= sys_now() || c->task_count > 0)
+        return;
+
+    const char *topic = topic_of(c, TOPIC_PLAIN, /*number=*/strcmp(filter, "t/1") == 0);
+    if (filter[0] == '$')
+        topic = topic_of(c, TOPIC_JOB, 0);
+    else if (strcmp(filter, "state/#") == 0)
+        topic = topic_of(c, TOPIC_STATE, 0);
+    client_publish(c, (struct history_line){.kind = HISTORY_PUBLISH,
+                                            .topic = topic,
+                                            .qos = c->greeting_qos,
+                                            .size = BIRTH_BYTES});
 }
 
 static void opening_add(struct sim_client *c, struct history_line line)
@@ -136,6 +160,7 @@ static void subscribe_send(struct sim_client *c, struct history_line line)
         list_push_back(&c->subscriptions, &kept->link);
     }
 
+    c->last_filter = line.topic;
     line.packet = exchanges_next_id(c);
     client_record(c, line);
     wire_put_subscribe(&c->out, c->profile->version, &line);

@@ -8,6 +8,7 @@
 enum fault_mix {
     FAULTS_NONE,
     FAULTS_ONE_NODE, /* all faults of a round are at one node, so the others must not suffer */
+    FAULTS_HICCUPS,  /* the same node is gone for a moment, again and again */
     FAULTS_PACKETS,  /* all nodes run, but packets and connections get lost */
     FAULTS_LASTING,  /* one in each round, for so long that the cluster must get used to it */
     FAULTS_ANY,
@@ -21,11 +22,12 @@ struct world {
     bool is_patient; /* its clients wait for each CONNACK, and end their connections in order */
 
     /* In percent. */
-    uint32_t retained; /* of the publishes */
-    uint32_t leaving;  /* of the episodes of a client, which then end with its leaving */
-    uint32_t moving;   /* of the steps of a client, in which it connects again */
-    uint32_t members;  /* of the clients, which are in a shared subscription or read a queue */
-    uint32_t leaps;    /* of the later rounds */
+    uint32_t retained;  /* of the publishes */
+    uint32_t leaving;   /* of the episodes of a client, which then end with its leaving */
+    uint32_t moving;    /* of the steps of a client, in which it connects again */
+    uint32_t members;   /* of the clients, which are in a shared subscription or read a queue */
+    uint32_t impatient; /* of the clients, which wait at most some seconds for a CONNACK */
+    uint32_t leaps;     /* of the later rounds */
 };
 
 extern const struct world worlds[];

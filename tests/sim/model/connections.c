@@ -51,15 +51,26 @@ static const char *open_retained_kind(const struct model *m, const struct connec
     return NULL;
 }
 
+static bool follows_abandoned_connect(const struct model *m, const struct connection *c)
+{
+    for (const struct connection *early = c->previous;
+         early && usec_add(early->ended_at, RETURN_USEC) > c->ended_at; early = early->previous)
+        if (early->accepted_at == USEC_NEVER &&
+            is_concerned(m, early->connect->node, life_of(early)))
+            return true;
+    return false;
+}
+
 /* CLIENTS, "When a node fails": a passing failure closes the connection, and is never a refusal or a reason
  * to stop. */
 static void check_reason(struct model *m, const struct connection *c)
 {
+    const char *kind = c->session ? "disconnected: by an older connection" : "refused: for good";
+    if (c->session && follows_abandoned_connect(m, c))
+        kind = "after an abandoned CONNECT";
     if (c->code == SESSION_TAKEN_OVER || (c->code != 0 && !c->session))
-        model_report(m, c->ended_at,
-                     c->session ? "disconnected: by an older connection" : "refused: for good",
-                     "node %u ends connection %u of %s with code 0x%02X", c->connect->node,
-                     c->connect->connection, c->client->name, c->code);
+        model_report(m, c->ended_at, kind, "node %u ends connection %u of %s with code 0x%02X",
+                     c->connect->node, c->connect->connection, c->client->name, c->code);
 }
 
 /* A packet of a new connection may wait for the will or the messages of the previous one. */
@@ -114,6 +125,10 @@ static void check_end(struct model *m, const struct connection *c)
     /* GUARANTEES, "The rule": "If the queue of a clean session reaches its limit [...] the broker
      * disconnects it with a reason." */
     if (m->queue_limit != 0 && !is_persistent(c) && c->client->drops.count > 0)
+        return;
+
+    /* OPERATE, "A node is sick": "it disconnects clean sessions that subscribe with QoS 1 or 2". */
+    if (c->session && !is_persistent(c) && may_still_be_sick(m, c->connect->node, c->ended_at))
         return;
 
     bool is_half_broken = has_fault_named(m, "delay", end) || has_fault_named(m, "lossy", end);
@@ -203,8 +218,11 @@ static void check_alone(struct model *m, const struct connection *c)
         may_be_cut_off |= is_concerned(m, x->connect->node, when);
     if (may_be_cut_off && !(f && fault_is(f, "cut")))
         return;
-    model_report(m, when.until, circumstances(m, "two connections", when, kind),
-                 "connection %u of %s is still served", c->connect->connection, c->client->name);
+    (void)circumstances(m, "two connections", when, kind);
+    if (has_just_recovered(m, when.until))
+        str_copy(kind, sizeof kind, STR("two connections: another node returns"));
+    model_report(m, when.until, kind, "connection %u of %s is still served", c->connect->connection,
+                 c->client->name);
 }
 
 void check_connections(struct model *m)

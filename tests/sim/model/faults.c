@@ -1,6 +1,9 @@
 /* When the cluster was healthy, and whom a fault concerns.  SPDX-License-Identifier: Apache-2.0 */
 #include "sim/model/model.h"
 
+/* A symptom counts for a minute, and the recovery takes up to two after the few relapses of a world. */
+#define SICK_USEC_MAX (180 * USEC_SEC)
+
 struct span fault_span(const struct model *m, const struct fault *f)
 {
     return (struct span){f->line->at, usec_add(f->ended_at, m->recovery_usec)};
@@ -78,6 +81,30 @@ usec_t settled_at(const struct model *m, usec_t sent_at)
 {
     usec_t soon = usec_add(sent_at, MODEL_PROMPT_USEC);
     return is_healthy(m, (struct span){sent_at, soon}) ? soon : next_quiet(m, soon);
+}
+
+static bool is_only_at(const struct fault *f, uint32_t node)
+{
+    return f->line->nodes == 1u << (node - 1);
+}
+
+/* OPERATE, "A node is sick": "for 1 s three times a minute". A node that relapses stays sick for longer. */
+bool may_still_be_sick(const struct model *m, uint32_t node, usec_t at)
+{
+    unsigned count = 0;
+    array_each (f, m->faults)
+        count +=
+            is_only_at(f, node) && f->line->at < at && at < usec_add(f->ended_at, SICK_USEC_MAX);
+    return count >= 3;
+}
+
+bool was_closed_after_hang(const struct model *m, const struct connection *c)
+{
+    array_each (f, m->faults)
+        if (fault_is(f, "pause") && is_only_at(f, c->connect->node) &&
+            f->line->at < c->connect->at && span_has(life_of(c), f->ended_at))
+            return c->ending != ENDING_VANISHED;
+    return false;
 }
 
 static bool ends_later_session(const struct connection *c)

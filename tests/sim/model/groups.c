@@ -232,7 +232,8 @@ static const struct delivery *first_delivery(const struct group *g, const struct
 }
 
 /* GUARANTEES, "Ordered groups": the messages move on when a member has "returned those that it has", which
- * it may still read afterwards. "Later messages overtake a QoS 2 message that waits for a disconnected member." */
+ * it may still read afterwards. "Later messages overtake a QoS 2 message that waits for a disconnected member."
+ * "QoS 0 can pass messages that wait", which also holds for a member with QoS 0. */
 static bool may_be_overtaken(const struct model *m, const struct delivery *d)
 {
     const struct connection *c = d->connection;
@@ -268,8 +269,9 @@ static void check_lanes(struct model *m, const struct group *g)
     array_each (d, firsts)
         array_each (before, firsts) {
             const struct message *early = d->message, *late = before->message;
-            if (before->line > d->line || late->line <= early->line || late->line->qos == 0 ||
-                late->connection != early->connection || may_be_overtaken(m, d))
+            if (before->line > d->line || late->line <= early->line || before->line->qos == 0 ||
+                late->line->qos == 0 || late->connection != early->connection ||
+                may_be_overtaken(m, d))
                 continue;
             const char *kind = early->line->qos > late->line->qos
                                    ? "order: group, QoS 1 passes QoS 2"

@@ -229,6 +229,11 @@ bool is_concerned(const struct model *m, uint32_t node, struct span s);
  * fails. That also concerns the topics of its wills, and those that it has written in that connection. */
 void abandoned_derive(struct model *m);
 
+bool may_still_be_sick(const struct model *m, uint32_t node, usec_t at);
+
+/* Its CONNECT has waited unread at a node that hung, and its client closed it only when the node ran again. */
+bool was_closed_after_hang(const struct model *m, const struct connection *c);
+
 bool has_fault_named(const struct model *m, const char *name, struct span s);
 
 /* The first quiet moment from then on, or USEC_NEVER. */

@@ -66,7 +66,9 @@ static void report(struct model *m, const struct delivery *d, const struct deliv
                        : early->send_count > 1                 ? "order: repeated publish"
                                                                : "order";
     if (is_will(early) && !early->connection->session)
-        kind = "order: will without CONNACK after birth";
+        kind = was_closed_after_hang(m, early->connection)
+                   ? "order: will after birth, closed after a hang"
+                   : "order: will without CONNACK after birth";
     if (is_left_behind(m, early))
         kind = "order: late message";
     if (d->line->dup && may_have_expired(early, before->line->at))
@@ -109,6 +111,9 @@ static void check_copy(struct model *m, const struct delivery *copy)
     if (is_will(early) || early->send_count > 1)
         return;
 
+    const char *kind = copy->asked_at < copy->connection->connect->at
+                           ? "order: retained copy, previous connection"
+                           : "order: retained copy";
     m->focus = (struct focus){.client = copy->connection->client, .topic = early->topic};
     array_each (late, early->topic->messages) {
         if (late->line <= early->line || !late->line->retain || !is_stored_before(early, late))
@@ -116,7 +121,7 @@ static void check_copy(struct model *m, const struct delivery *copy)
         array_each (d, late->deliveries)
             if (d->connection == copy->connection && d->line < copy->line &&
                 d->line->qos == copy->line->qos)
-                model_report(m, copy->line->at, "order: retained copy",
+                model_report(m, copy->line->at, kind,
                              "%s gets the retained message %u on %s after %u", d->line->client,
                              early->line->message, early->topic->name, late->line->message);
     }

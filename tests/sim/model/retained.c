@@ -91,6 +91,13 @@ static bool has_other_writer(const struct state *s, const struct message *msg)
     return false;
 }
 
+/* No answer shows how long a message of QoS 0 has waited, but its first delivery does. */
+static bool is_held_up(const struct message *msg)
+{
+    return msg->line->qos == 0 && msg->deliveries.count > 0 &&
+           msg->deliveries.at[0]->line->at > usec_add(msg->effect.until, MODEL_PROMPT_USEC);
+}
+
 /* The circumstances of a topic whose store has `stored`, while `newer` looks like the last message. */
 static void describe(const struct model *m, const struct state *s, const struct message *newer,
                      const char *rule, char kind[CHECK_KIND_MAX])
@@ -101,6 +108,8 @@ static void describe(const struct model *m, const struct state *s, const struct 
         what = ": sent before DISCONNECT";
     else if (old && old->line->qos == 2 && old->send_count > 1)
         what = ": repeated QoS 2";
+    else if (old && was_closed_after_hang(m, old->connection) && !old->connection->session)
+        what = ": closed after a hang";
     else if (old && !old->connection->session)
         what = has_fault_named(m, "lossy", old->effect) ? ": connection without CONNACK, lossy node"
                                                         : ": connection without CONNACK";
@@ -112,6 +121,8 @@ static void describe(const struct model *m, const struct state *s, const struct 
     else if (old && newer && old->connection->client == newer->connection->client &&
              old->connection != newer->connection)
         what = ": next connection passes";
+    else if (old && is_held_up(old) && has_other_writer(s, old))
+        what = ": QoS 0, held up by two writers";
     else if (old ? has_other_writer(s, old) : newer && has_other_writer(s, newer))
         what =
             is_healthy(m, (old ? old : newer)->effect) ? ": two writers" : ": two writers, failure";

@@ -1,5 +1,6 @@
 /* Applies the faults of a scenario to the simulated system. They may overlap, so each change derives the
  * whole state from those that last.  SPDX-License-Identifier: Apache-2.0 */
+#include "base/hash.h"
 #include "base/mem.h"
 #include "sim/mqtt/simulation.h"
 
@@ -88,6 +89,15 @@ static void paths_derive(void)
 void faults_init(void)
 {
     paths_derive();
+}
+
+bool faults_refuse_cast(void)
+{
+    static uint64_t count;
+    list_each_item (f, &actives, struct active, link)
+        if (f->action->kind == ACTION_FULL_LANES)
+            return hash_u64(f->action->pick + ++count) % 8 <= f->action->pick % 8;
+    return false;
 }
 
 /* ---- the hosts ---- */

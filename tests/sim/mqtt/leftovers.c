@@ -61,7 +61,9 @@ void leftovers_check(struct node *n)
 
     struct dist_index_stat index;
     dist_index_stat(n->stores->index, &index);
-    expect_none("routes", index.node_routes + index.inbox_routes + index.members + index.groups);
+    expect_none("routes to nodes", index.node_routes);
+    expect_none("routes to sessions", index.inbox_routes);
+    expect_none("routes of groups", index.members + index.groups);
 
     for (unsigned i = 0; i < n->loop_count; i++)
         list_each_item (r, &n->kv->loop[i].replicas, struct kv_replica, link)

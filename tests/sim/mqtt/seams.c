@@ -4,6 +4,7 @@
 #include "base/hash.h"
 #include "broker/core/loop_priv.h"
 #include "broker/route/target_priv.h"
+#include "cluster/link.h"
 #include "dist/index.h"
 #include "engine/dir.h"
 #include "kv/kv.h"
@@ -18,6 +19,7 @@
 SEAM(engine_dir_open);
 SEAM(kv_new);
 SEAM(stores_new);
+SEAM(cluster_link_cast);
 SEAM(net_loop_post);
 SEAM(dist_index_match);
 SEAM(broker_targets_match);
@@ -58,6 +60,16 @@ int __wrap_stores_new(const struct stores_conf *conf, struct stores **out)
     struct stores_conf own = *conf;
     own.has_tiny_steps = capacity("step of a broadcast", 100, 1) < 100;
     return __real_stores_new(&own, out);
+}
+
+/* ---- faults ---- */
+
+/* To fill a lane in earnest would take megabytes for each lost cast. */
+int __wrap_cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)
+{
+    if (c->priority == CLUSTER_PRIORITY_BULK && faults_refuse_cast())
+        return CLUSTER_LINK_E_OVERLOADED;
+    return __real_cluster_link_cast(l, c);
 }
 
 /* ---- points within a turn at which other threads may run ---- */

@@ -31,6 +31,9 @@ void leftovers_check(struct node *n);
 void faults_init(void);
 void fault_begin(const struct action *a);
 
+/* Tells whether the lane for the next bulk cast is full. */
+bool faults_refuse_cast(void);
+
 /* ---- operator.c: requests to the admin API ---- */
 
 void operator_act(const struct action *a);
