@@ -44,7 +44,7 @@ static void store_job_without_push(const struct codec_msg *msg)
     ck_assert_uint_eq((uint8_t)receive_packet(CODEC_MQTT_SUBACK).p[3], 2);
 
     struct broker_conn *c = container_of(broker->loop[0].conns.next, struct broker_conn, link);
-    struct broker_member *m = c->deliver.members;
+    struct broker_member *m = list_first(&c->deliver.members->all, struct broker_member, link);
     TURN_UNTIL(m->machine.fetch == MEMBER_FETCH_IDLE);
     struct stores_delivery job = {.seq = 1, .msg = msg, .qos = 2, .lease = {.seq = 1}};
     ck_assert(broker_member_on_leased(broker, 0, &(struct stores_leased){m->id, 1, 1, 2, &job}));
