@@ -12,6 +12,7 @@ PUBLISH_WINDOW = 100  # below the Receive Maximum of a node
 BATCH_BYTES = 1 << 18
 PACKET_BYTES_MAX = 8000000  # a node closes the connection at the header of a much larger packet
 OPENING_MAX = 100  # further connections would overflow the backlog of a listener, and wait a second for the kernel
+VISITORS = 8
 
 # Bytes for each item, from "Sizing" in docs/LIMITS.md.
 CONNECTION_BYTES, TLS_CONNECTION_BYTES, SESSION_BYTES, SUBSCRIPTION_BYTES, RETAINED_BYTES = 2400, 20480, 1024, 460, 270
@@ -129,10 +130,30 @@ class Load:
                 await connection.write(connection.framed(self.shapes.publish(number, plan.qos))[:-1])
         await self.for_each(range(plan.publishers), work)
 
+    async def store_wills(self):
+        """Few publishers are connected at a time, so the memory for connections refuses none."""
+        async def work(first):
+            for number in range(first, self.plan.publishers, VISITORS):
+                connection = await self.log_in("p", number, is_persistent=True, will_topic=self.shapes.topic(number))
+                connection.close()
+        await self.for_each(range(VISITORS), work)
+
     async def drop_publishers(self):
         """All lose their network at the same moment, which sets off their wills."""
         for connection in self.publishers.values():
             connection.close()
+
+    async def replace_publishers(self):
+        """All begin a new session at the same moment, which sets off the wills of the old ones."""
+        successors = {}
+
+        async def prepare(number):
+            successors[number] = await self.open(number + 1, self.mqtt_listener)
+
+        async def work(number):
+            await successors[number].request(self.shapes.connect(self.shapes.identifier("p", number), is_plain=True))
+        await self.for_each(range(self.plan.publishers), prepare)
+        await self.for_each(list(successors), work)
 
     async def stream(self):
         await self.for_each(range(self.plan.connections), lambda number: streams.send_stream(self, number))

@@ -98,6 +98,7 @@ class Plan:
 
         scalable = [name for name in self.extremes if name in SIZES and getattr(self, name) >= 10]
         self.scaled = chance.choice(scalable[:1] + scalable) if scalable else None
+        self.draw_fate_of_wills(chance)
 
     def effective_dimensions(self):
         """All that the steps of the subject use."""
@@ -197,6 +198,19 @@ class Plan:
             self.steps.append(chance.choice(["take_over", "resubscribe"]))
         if self.has_wills:
             self.steps.append("drop_publishers")
+
+    def draw_fate_of_wills(self, chance):
+        """A delayed will stays in the store, where no budget for connections counts it, until a clean start sets it off."""
+        self.delays_wills = False
+        if not self.has_wills or self.actor == "stranger" or chance.random() < 0.5:
+            return
+
+        self.delays_wills = self.version == 5 and chance.random() < 0.5
+        if self.delays_wills:
+            self.steps.append("store_wills")
+        else:
+            self.steps.pop()
+        self.steps.append("replace_publishers")
 
     def topic_bytes(self):
         return max(self.topic_length, 2 * self.depth, 48)

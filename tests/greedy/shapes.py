@@ -7,7 +7,7 @@ from testbed import GREEDY_TENANT, client_token
 
 OVERLAP_LEVELS = 14  # each is a name or a wildcard, which gives more filters than a session may have
 TOPIC_LENGTH_MAX = 4096
-SUBSCRIPTION_IDENTIFIER, SESSION_EXPIRY, REQUEST_RESPONSE_INFORMATION, USER_PROPERTY = 0x0B, 0x11, 0x19, 0x26
+SUBSCRIPTION_IDENTIFIER, SESSION_EXPIRY, WILL_DELAY, REQUEST_RESPONSE_INFORMATION, USER_PROPERTY = 0x0B, 0x11, 0x18, 0x19, 0x26
 
 
 def packet(kind, flags, body):
@@ -24,6 +24,7 @@ class Shapes:
         self.token = client_token(GREEDY_TENANT, self.user)
         self.user_properties = [(USER_PROPERTY, ("k", "v" * plan.property_length))] * plan.properties
         self.message_properties = self.properties(self.user_properties)
+        self.will_properties = self.properties([(WILL_DELAY, 3600)] * plan.delays_wills + self.user_properties)
 
     def properties(self, pairs):
         return props(pairs) if self.plan.version == 5 else b""
@@ -68,14 +69,16 @@ class Shapes:
         branch = self.branch(number % plan.subscribers, number % plan.filters, ["a"] * OVERLAP_LEVELS)
         return "%s/%d" % (branch, number if plan.has_unique_topics else 0)
 
-    def connect(self, identifier, is_persistent=False, will_topic=None, password=None):
+    def connect(self, identifier, is_persistent=False, will_topic=None, password=None, is_plain=False):
         plan = self.plan
         flags, tail = 0xC0 if is_persistent else 0xC2, text(identifier)
         if will_topic:
             flags |= 4 | plan.qos << 3 | plan.retained << 5
-            tail += self.message_properties + text(will_topic) + text(b"w" * plan.will_length)
+            tail += self.will_properties + text(will_topic) + text(b"w" * plan.will_length)
 
-        pairs = [(SESSION_EXPIRY, 3600 * is_persistent), (REQUEST_RESPONSE_INFORMATION, 1), *self.user_properties]
+        pairs = [(SESSION_EXPIRY, 3600 * is_persistent), (REQUEST_RESPONSE_INFORMATION, 1)]
+        if not is_plain:
+            pairs += self.user_properties
         head = text("MQIsdp" if plan.version == 3 else "MQTT") + bytes([plan.version, flags, 0, 0]) + self.properties(pairs)
         return packet(CONNECT, 0, head + tail + text("token") + text(password or self.token))
 

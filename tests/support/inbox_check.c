@@ -133,10 +133,13 @@ static void check_footprints(const struct inbox_machine *m)
         f = inbox_queue_footprint(s);
         sum.group_bytes += f.group_bytes;
         sum.key_bytes += f.key_bytes;
+        sum.exchange_bytes += f.exchange_bytes;
+        sum.overdrawn_bytes += f.overdrawn_bytes;
         sum.name_bytes += f.name_bytes + inbox_session_name_bytes(s);
         sum.memory_bytes += inbox_session_memory_bytes(s) + inbox_subs_encoded(s).n;
     }
     sum.disk_bytes = inbox_machine_disk_bytes(m) - inbox_machine_kept_bytes(m) + sum.key_bytes;
+    sum.exchange_bytes += inbox_seen_sets_memory(m);
 
     struct str tenant;
     for (at = 0; inbox_machine_footprint_next(m, &at, &tenant, &f);) {
@@ -145,6 +148,8 @@ static void check_footprints(const struct inbox_machine *m)
         recorded.key_bytes += f.key_bytes;
         recorded.memory_bytes += f.memory_bytes;
         recorded.name_bytes += f.name_bytes;
+        recorded.exchange_bytes += f.exchange_bytes;
+        recorded.overdrawn_bytes += f.overdrawn_bytes;
     }
     must(memcmp(&sum, &recorded, sizeof sum) == 0 && sum.key_bytes == m->queues.key_bytes);
 }

@@ -20,6 +20,7 @@ struct replica {
     struct buf start, end;
     bool is_open;
     uint64_t index;
+    uint32_t sub; /* the position of the next command in its log entry */
 };
 
 static inline size_t replica_place(const struct replica *r, struct str key, bool *out_is_there)
@@ -165,7 +166,7 @@ static inline struct str replica_apply(struct replica *r, uint64_t hlc, struct s
 {
     range_out_reset(&r->out);
     struct range_apply in = {
-        .index = ++r->index, .hlc = hlc, .command = command, .has_host = has_host};
+        .index = ++r->index, .sub = r->sub, .hlc = hlc, .command = command, .has_host = has_host};
     r->ops->apply(r->m, &in, &r->out);
     for (size_t i = 0; i < r->out.row_count; i++) {
         struct range_write w = range_out_row(&r->out, i);

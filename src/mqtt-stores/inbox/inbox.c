@@ -166,6 +166,8 @@ static void apply(void *arg, const struct range_apply *in, struct range_out *out
     struct inbox_apply_ctx st = {arg, in, out};
     struct str fields;
     uint8_t kind;
+    if (in->sub == 0)
+        inbox_sessions_begin_entry(st.m);
     if (!in->has_host) { /* a follower: as leader it must notify all owners again */
         st.m->has_notified_owners = false;
         st.m->next_reminder_ms = 0;

@@ -77,6 +77,8 @@ enum inbox_outcome { /* first byte of every reply, and one byte for each receive
                      /* insert without the bytes of its message: repeat it with them for this receiver */
                      INBOX_E_NEEDS_BYTES,
                      INBOX_E_BOUND, /* attach: the session belongs to another user */
+                     /* attach, detach, delete: nothing has changed; see inbox_command_may_wait */
+                     INBOX_E_LATER,
 };
 
 enum inbox_phase {
@@ -119,7 +121,10 @@ struct inbox_footprint {
     uint64_t key_bytes;   /* the part of disk_bytes that inbox_machine_disk_bytes lacks */
     /* an estimate for its sessions and groups, with names, filters and wills */
     uint64_t memory_bytes;
-    uint64_t name_bytes; /* the sum of inbox_long_name_bytes */
+    uint64_t name_bytes;     /* the sum of inbox_long_name_bytes */
+    uint64_t exchange_bytes; /* of memory, for the exchanges that its queues remember */
+    /* Of the queues that have passed a used budget and were not empty since. Not replicated. */
+    uint64_t overdrawn_bytes;
 };
 /* Iterates over the tenants. Begin with *at = 0. */
 must_use bool inbox_machine_footprint_next(const void *m, size_t *at, struct str *out_tenant,
@@ -248,10 +253,12 @@ void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct st
 struct inbox_tenant_share {
     bool is_enforced;
     bool may_overdraw;                /* the disks have room for a small tenant beyond the budget */
+    bool is_overdrawn;                /* its connected clients may no longer pass a used budget */
     uint64_t disk_bytes, group_bytes; /* as in struct inbox_footprint, over all ranges of a node */
     uint64_t disk_bytes_max;          /* 0: no limit */
     /* of inbox_footprint.name_bytes in one range; 0: no limit. At 1, no range has room. */
     uint64_t name_bytes_max;
+    uint64_t exchange_bytes_max; /* the same for inbox_footprint.exchange_bytes */
 };
 
 /* What the queues may hold. 0: no limit. */
@@ -372,6 +379,10 @@ void inbox_command_delete(struct buf *out, const struct inbox_ref *ref);
 /* The same for a client that connects with Clean Start. */
 void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref);
 
+/* Appended to an attach, detach or delete. If it would move a large will or delete many rows, and its log
+ * entry has much of such work already, the result is INBOX_E_LATER. Needs format 7. */
+void inbox_command_may_wait(struct buf *out);
+
 /* Ends the binding of a session to its user; needs format 6. */
 void inbox_command_unbind(struct buf *out, const struct inbox_ref *ref);
 
@@ -397,13 +408,14 @@ struct inbox_reply {
     uint64_t next;
     uint64_t qos0_acked;
     uint64_t qos0_next;
-    uint64_t sent;     /* attach: the value of the last detach; 0: unknown */
-    uint64_t exchange; /* receive */
-    uint64_t dropped;  /* purge */
-    uint64_t floor;    /* receive, release: the lowest exchange without PUBREL */
-    uint64_t token;    /* attach: the later token that caused INBOX_E_CONFLICT */
-    uint64_t hlc;      /* sub, unsub: time of the command, which orders the routes */
-    uint8_t options;   /* unsub: of the removed subscription; sub: of the replaced one */
+    uint64_t sent;       /* attach: the value of the last detach; 0: unknown */
+    uint64_t exchange;   /* receive */
+    uint64_t dropped;    /* purge */
+    uint64_t floor;      /* receive, release: the lowest exchange without PUBREL */
+    uint64_t token;      /* attach: the later token that caused INBOX_E_CONFLICT */
+    uint64_t work_bytes; /* with INBOX_E_LATER: what the command would copy or delete */
+    uint64_t hlc;        /* sub, unsub: time of the command, which orders the routes */
+    uint8_t options;     /* unsub: of the removed subscription; sub: of the replaced one */
     uint32_t sub_id;
     struct inbox_owner old; /* attach: the former owner; zero uuid: none */
     struct str phases; /* attach: phases of messages above acked; read with inbox_reply_phase */

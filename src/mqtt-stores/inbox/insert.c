@@ -612,10 +612,11 @@ static void remember_exchange(struct insert *insert, struct inbox_session *s, bo
 {
     const struct inbox_insert_message *f = &insert->fields;
     const struct inbox_seen seen = {f->publisher, f->exchange, f->floor};
+    enum inbox_seen_room room = inbox_seen_room_of(s->tenant, f->exchange_bytes_max);
     if (f->flags & INBOX_FLAG_BROADCAST)
-        inbox_seen_set_add(insert->st, s, &seen);
+        inbox_seen_set_add(insert->st, s, &seen, room);
     else if (is_long(insert, s))
-        inbox_dedup_add(insert->st, s, &seen);
+        inbox_dedup_add(insert->st, s, &seen, room);
     else if (!has_item)
         inbox_seen_remember(insert->st, s, &insert->fields);
 }
@@ -701,6 +702,10 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
         return INBOX_E_NEEDS_BYTES;
 
     (void)inbox_live_wake(s);
+    struct inbox_need need = need_of(insert);
+    if (inbox_room_needs_overdraft(m, s, &need))
+        inbox_queue_set_overdrawn(m, s);
+
     uint8_t outcome = is_group      ? store_for_group(insert, s, r)
                       : r->qos == 0 ? store_qos0(insert, s, r)
                                     : store_acknowledged(insert, s, r);

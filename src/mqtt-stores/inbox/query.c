@@ -13,8 +13,7 @@
 #define DUE_MAX capacity("due sessions", 256, 1)
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
 #define EXPIRE_MAX 4096u
-#define SESSION_ROWS 6u /* that the end of an empty session deletes */
-#define SUBS_MAX 2000u  /* a command that may end sessions with so many takes no further one */
+#define SUBS_MAX 2000u /* a command that may end sessions with so many takes no further one */
 
 static void query_begin(struct buf *out, enum inbox_kind kind, struct str tenant, struct str client)
 {
@@ -233,8 +232,8 @@ static void query_attached(struct inbox_machine *m, struct str fields, struct bu
  * enough work, and the next command continues. */
 struct list_work {
     uint64_t sub_count;
-    uint64_t
-        bytes; /* of the elements, of the rows that they delete, and of the wills that they move */
+    /* of the elements, of the rows that they delete, and of the wills that they move */
+    uint64_t bytes;
 };
 
 static bool has_room(const struct list_work *work)
@@ -251,15 +250,11 @@ static void put_session_element(struct inbox_machine *m, const struct inbox_sess
     inbox_element_put(
         &m->value, &(struct inbox_element){tenant, client, s->incarnation, s->attach_seq, false});
 
-    uint64_t row_count = 1 + expired_count;
-    if (may_end) {
-        row_count = SESSION_ROWS + s->sub_count + inbox_queue_count(s) + inbox_qos0_count(s);
-        row_count += inbox_seen_set_count(s) + (s->live ? inbox_dedup_count(s->live->dedup) : 0);
+    work->bytes += inbox_session_work_bytes(s, may_end);
+    if (may_end)
         work->sub_count += s->sub_count;
-    }
-    work->bytes += row_count * inbox_deletion_bytes(tenant.n + client.n);
-    if (s->will != NULL)
-        work->bytes += s->will->len;
+    else
+        work->bytes += (1 + expired_count) * inbox_deletion_bytes(tenant.n + client.n);
 }
 
 /* Completes a list command with the elements in m->value. Writes nothing when there are none. */

@@ -103,7 +103,6 @@ static bool move_session(void *arg, void *item)
     if (split->cached_order == 0 && s->live != NULL)
         inbox_shared_each_ref(s->live, copy_shared, split);
     inbox_holds_move(split->left, split->right, s);
-    inbox_seen_set_move(split->left, split->right, s);
     struct inbox_owner owner;
     bool is_owned = s->owner_entry != NULL;
     if (is_owned) {
@@ -116,6 +115,7 @@ static bool move_session(void *arg, void *item)
     else
         split->cached_right->refs++;
     s->tenant = split->cached_right;
+    inbox_seen_set_move(split->left, split->right, s);
     if (from->refs == 1) /* this frees it */
         split->cached_left = NULL;
     inbox_tenant_unref(split->left, from);

@@ -9,8 +9,9 @@
 /* Each number is that of the live node on which the tenant has most. */
 struct stores_footprint {
     uint64_t disk_bytes, group_bytes; /* as in struct inbox_footprint */
-    uint64_t memory_bytes; /* an estimate for sessions, subscriptions and retained topics */
-    uint64_t name_bytes;   /* the part of it that long client identifiers take in the inboxes */
+    uint64_t memory_bytes;    /* an estimate for sessions, subscriptions and retained topics */
+    uint64_t name_bytes;      /* the part of it that long client identifiers take in the inboxes */
+    uint64_t overdrawn_bytes; /* as in struct inbox_footprint */
 };
 struct stores_footprint stores_footprint_get(const struct stores_client *c, struct str tenant);
 

@@ -10,7 +10,7 @@
 #include "stores/accounts/accounts_priv.h"
 #include "stores/upkeep/census_priv.h"
 #include "stores/upkeep/disk_budget_priv.h"
-#include "stores/sessions/detach_priv.h"
+#include "stores/sessions/heavy_priv.h"
 #include "stores/sessions/group_end_priv.h"
 #include "stores/messages/insert_priv.h"
 #include "stores/core/led_priv.h"
@@ -250,7 +250,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         c->loop = i;
         c->net = conf->loop[i];
         stores_ops_init(c);
-        stores_detaches_init(c);
+        stores_heavy_init(c);
         stores_large_matches_init(c);
         list_init(&c->numbered_inserts);
         c->directory = directory_loop_get(s->directory, i);
@@ -287,7 +287,7 @@ void stores_end_broadcasts(struct stores *s)
 {
     for (unsigned i = 0; s != NULL && i < s->conf.loop_count; i++) {
         stores_ops_end_postponing(&s->client[i]);
-        stores_detaches_continue(&s->client[i]);
+        stores_heavy_continue(&s->client[i]);
         stores_broadcasts_stop(&s->client[i]);
     }
 }

@@ -131,6 +131,40 @@ def test_large_messages_for_connected_clients_stop_beyond_the_stored_bytes(w):
     assert publisher.publish("firmware7", "a command", 1) == 0
 
 
+def test_clients_that_acknowledge_nothing_stop_beyond_the_stored_bytes(w):
+    """Each has so little in its queue that it may pass the limit."""
+    n, = two_tenants(w, of_red='maxStoredBytes = "1M";')
+    publisher, devices = login(n, "red", "x"), []
+
+    def hoard():
+        name = "device%d" % len(devices)
+        devices.append(join(n, "red", name, name))
+        devices[-1].acks = False
+        return publisher.publish(name, "x" * 60000, 1)
+
+    assert [hoard() for _ in range(30)] == [0] * 30
+    retry(lambda: assert_equal(hoard(), QUOTA_EXCEEDED))
+
+    for device in devices:
+        device.drop()
+    checked_output(ctl(w, n, "--yes", "--tenant", "red", "session", "expire", "0"))
+    retry(lambda: assert_equal(hoard(), 0))
+
+
+def test_clients_that_acknowledge_continue_far_beyond_a_lowered_limit(w):
+    n, = two_tenants(w)
+    for number in range(100):
+        join(n, "red", "away%d" % number, "away%d" % number).disconnect(wait=True)
+    fill(n, "red", ["away%d" % number for number in range(100)])
+    checked_output(ctl(w, n, "tenant", "set", "red", "maxStoredBytes=1MiB"))
+    wait_alarm(n, "tenant red uses .* of its maxStoredBytes")
+
+    publisher, device = login(n, "red", "x"), join(n, "red", "device", "device")
+    for _ in range(200):
+        assert publisher.publish("device", "x" * 10000, 1) == 0
+        device.message()
+
+
 def test_tenant_stops_at_its_stored_bytes(w):
     n, = two_tenants(w)
     checked_output(ctl(w, n, "tenant", "set", "red", "maxStoredBytes=1MiB"))

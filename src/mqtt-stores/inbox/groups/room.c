@@ -8,10 +8,8 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "inbox/groups/named_priv.h"
 
-/* The disk budget does not stop a connected client with so few bytes: it takes them at once. */
-#define CAUGHT_UP_BYTES 65536u
-#define EXCESS_DIVISOR                                                                             \
-    4u /* of the budget: a tenant so far beyond it passes only with small messages */
+/* of the budget: a tenant so far beyond it passes only with small messages */
+#define EXCESS_DIVISOR 4u
 /* Messages that nobody can repeat may exceed the limit of a queue by the larger one of these. */
 #define RESERVE_DIVISOR 8u
 #define RESERVE_BYTES_MIN (1u << 20)
@@ -89,7 +87,10 @@ static uint64_t groups_bytes(const struct inbox_session *s, const struct inbox_n
 static bool is_caught_up(const struct inbox_session *s, const struct inbox_need *need,
                          uint64_t bytes, uint64_t left)
 {
-    if (!inbox_session_is_connected(s) || bytes >= CAUGHT_UP_BYTES)
+    if (!inbox_session_is_connected(s) || bytes >= INBOX_CAUGHT_UP_BYTES)
+        return false;
+
+    if (need->flags & INBOX_FLAG_OVERDRAWN)
         return false;
 
     uint64_t budget = need->disk_max;
@@ -99,11 +100,11 @@ static bool is_caught_up(const struct inbox_session *s, const struct inbox_need 
     /* A client can take megabytes into one session after the other, and leave without acknowledging them. */
     bool is_far_beyond =
         has_tenant_share(need) && tenant_bytes(s, need) > budget + budget / EXCESS_DIVISOR;
-    if (is_far_beyond && need->size > CAUGHT_UP_BYTES)
+    if (is_far_beyond && need->size > INBOX_CAUGHT_UP_BYTES)
         return false;
 
     uint64_t of_groups = groups_bytes(s, need);
-    return of_groups < CAUGHT_UP_BYTES || of_groups < budget / TENANT_DISK_FACTOR ||
+    return of_groups < INBOX_CAUGHT_UP_BYTES || of_groups < budget / TENANT_DISK_FACTOR ||
            of_groups / CAUGHT_UP_GROUPS_DISK_FACTOR + need->size < left;
 }
 
@@ -113,7 +114,7 @@ static bool lacks_memory_for_name(const struct inbox_session *s, const struct in
     if (need->name_bytes_max == 0 || s->tenant->footprint.name_bytes < need->name_bytes_max)
         return false;
     uint64_t bytes = inbox_queue_footprint(s).name_bytes;
-    return bytes > (inbox_session_is_connected(s) ? CAUGHT_UP_BYTES : 0);
+    return bytes > (inbox_session_is_connected(s) ? INBOX_CAUGHT_UP_BYTES : 0);
 }
 
 /* Tells whether the queue stays below `factor` times the free budget, and its tenant within its share. */
@@ -148,6 +149,17 @@ bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_sess
                           const struct inbox_need *need)
 {
     return is_within_share(m, s, need, INBOX_DISK_FACTOR);
+}
+
+bool inbox_room_needs_overdraft(const struct inbox_machine *m, const struct inbox_session *s,
+                                const struct inbox_need *need)
+{
+    if (s->is_overdrawn || !inbox_session_is_connected(s))
+        return false;
+
+    struct inbox_need strict = *need;
+    strict.flags |= INBOX_FLAG_OVERDRAWN;
+    return !inbox_room_in_budget(m, s, &strict) && inbox_room_in_budget(m, s, need);
 }
 
 bool inbox_room_refuses(const struct inbox_session *s, uint64_t flags, bool is_over_limit)
@@ -227,6 +239,7 @@ void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t siz
     inbox_put_u64(out, INBOX_TAG(room_query, flags),
                   (limits->is_rejecting ? INBOX_FLAG_REJECTING : 0u) |
                       (limits->share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u) |
+                      (limits->share.is_overdrawn ? INBOX_FLAG_OVERDRAWN : 0u) |
                       (limits->share.may_overdraw ? INBOX_FLAG_MAY_OVERDRAW : 0u));
     inbox_put_u64(out, INBOX_TAG(room_query, count_max), limits->count_max);
     inbox_put_u64(out, INBOX_TAG(room_query, byte_max), limits->byte_max);
@@ -295,7 +308,8 @@ static enum inbox_fill session_fill_for(const struct inbox_machine *m,
 void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *reply)
 {
     const struct inbox_room_query f = inbox_room_query_of(fields);
-    uint64_t share_flags = f.flags & (INBOX_FLAG_TENANT_SHARE | INBOX_FLAG_MAY_OVERDRAW);
+    uint64_t share_flags =
+        f.flags & (INBOX_FLAG_TENANT_SHARE | INBOX_FLAG_MAY_OVERDRAW | INBOX_FLAG_OVERDRAWN);
     const struct inbox_need need = {f.size,
                                     INBOX_FLAG_KEPT_YIELD | share_flags,
                                     f.disk_max,

@@ -7,7 +7,7 @@
  * 1. The exchanges of a publisher are in ascending order, and none is below its floor.
  * 2. The row of an exchange has the floor of its publisher at that time. The newest row is deleted
  *    last, so the rows always give the present floor.
- * 3. Beyond INBOX_SEEN_KEPT_MIN exchanges, those older than INBOX_SEEN_KEPT_MS are forgotten,
+ * 3. Beyond inbox_seen_kept_min exchanges, those older than INBOX_SEEN_KEPT_MS are forgotten,
  *    oldest first. */
 #include <stdlib.h>
 
@@ -120,10 +120,28 @@ static struct exchange *oldest_of(const struct inbox_dedup *d)
     return container_of(d->by_age.next, struct exchange, by_age);
 }
 
+enum inbox_seen_room inbox_seen_room_of(const struct inbox_tenant *t, uint64_t bytes_max)
+{
+    if (bytes_max == 0 || t->footprint.exchange_bytes < bytes_max / 2)
+        return INBOX_SEEN_ROOM_PLENTY;
+    return t->footprint.exchange_bytes < bytes_max ? INBOX_SEEN_ROOM_SHORT : INBOX_SEEN_ROOM_NONE;
+}
+
+uint64_t inbox_seen_kept_min(enum inbox_seen_room room)
+{
+    if (room == INBOX_SEEN_ROOM_PLENTY)
+        return INBOX_SEEN_KEPT_MIN;
+    return usec_min(INBOX_SEEN_KEPT_MIN, INBOX_SEEN_KEPT_FEW);
+}
+
 void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
-                     const struct inbox_seen *seen)
+                     const struct inbox_seen *seen, enum inbox_seen_room room)
 {
     struct inbox_live *l = inbox_live_ensure(s);
+    uint64_t count_min = inbox_seen_kept_min(room), count_max = INBOX_SEEN_KEPT_MAX;
+    if (room == INBOX_SEEN_ROOM_NONE)
+        count_max = usec_max(inbox_dedup_count(l->dedup), INBOX_SEEN_KEPT_FEW);
+
     uint64_t now = hlc_ms(st->in->hlc);
     struct exchange *x = exchange_new(l, seen, now, l->dedup ? l->dedup->last_stamp + 1 : 1);
     struct publisher *p = x->publisher;
@@ -134,9 +152,8 @@ void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
     range_out_put_new(st->out, exchange_key(st->m, s, x), buf_str(v));
     while (of_number_link(p->exchanges.next)->number < p->floor)
         forget(st, s, of_number_link(p->exchanges.next));
-    for (unsigned i = 0; i < INBOX_SEEN_FORGET_MAX && l->dedup->count > INBOX_SEEN_KEPT_MIN; i++)
-        if (l->dedup->count > INBOX_SEEN_KEPT_MAX ||
-            oldest_of(l->dedup)->ms + INBOX_SEEN_KEPT_MS < now)
+    for (unsigned i = 0; i < INBOX_SEEN_FORGET_MAX && l->dedup->count > count_min; i++)
+        if (l->dedup->count > count_max || oldest_of(l->dedup)->ms + INBOX_SEEN_KEPT_MS < now)
             forget(st, s, oldest_of(l->dedup));
 }
 

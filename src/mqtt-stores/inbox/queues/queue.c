@@ -76,7 +76,8 @@ struct inbox_usage inbox_queue_usage(const struct inbox_session *s)
     uint64_t count = inbox_session_rests(s) ? inbox_queue_count(s) : 0,
              bytes = inbox_queue_bytes(s);
     uint64_t own_bytes = usec_until(inbox_holds_resting_bytes(s), bytes);
-    return (struct inbox_usage){count, bytes, own_bytes + count * ROW_OVERHEAD, 0};
+    return (struct inbox_usage){
+        .messages = count, .bytes = bytes, .disk_bytes = own_bytes + count * ROW_OVERHEAD};
 }
 
 static struct inbox_live *live_init(struct inbox_live *l, const struct inbox_session *s)
@@ -208,6 +209,9 @@ struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s)
     struct inbox_footprint f = {.key_bytes = inbox_long_key_bytes(s->client_len, usage.messages)};
     f.disk_bytes = usage.disk_bytes - usage.kept_bytes + f.key_bytes;
     f.name_bytes = usage.messages * inbox_long_name_bytes(s->client_len);
+    f.exchange_bytes = usage.exchanges * INBOX_EXCHANGE_BYTES;
+    if (s->is_overdrawn)
+        f.overdrawn_bytes = usec_min(usec_max(f.disk_bytes, usage.bytes), INBOX_CAUGHT_UP_BYTES);
     if (inbox_session_is_shared_subscription(s))
         f.group_bytes = usec_max(f.disk_bytes, usage.bytes);
     return f;
@@ -227,7 +231,16 @@ void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session
     s->tenant->footprint.group_bytes += factor * own.group_bytes;
     s->tenant->footprint.key_bytes += factor * own.key_bytes;
     s->tenant->footprint.name_bytes += factor * own.name_bytes;
+    s->tenant->footprint.exchange_bytes += factor * own.exchange_bytes;
+    s->tenant->footprint.overdrawn_bytes += factor * own.overdrawn_bytes;
     m->queues.key_bytes += factor * own.key_bytes;
+}
+
+void inbox_queue_set_overdrawn(struct inbox_machine *m, struct inbox_session *s)
+{
+    inbox_queue_count_usage(m, s, UINT64_MAX);
+    s->is_overdrawn = true;
+    inbox_queue_count_usage(m, s, 1);
 }
 
 void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
@@ -240,7 +253,9 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
     inbox_queue_count_usage(m, s, UINT64_MAX);
     uint64_t kept_bytes = inbox_kept_bytes(s) + inbox_kept_count(s) * ROW_OVERHEAD;
     l->counted = (struct inbox_usage){count, bytes, own_bytes + count * ROW_OVERHEAD + kept_bytes,
-                                      kept_bytes};
+                                      kept_bytes, inbox_dedup_count(l->dedup)};
+    if (count == 0)
+        s->is_overdrawn = false;
     inbox_queue_count_usage(m, s, 1);
     if (count == 0 && l->expiry_ms != USEC_NEVER) {
         l->expiry_ms = USEC_NEVER;

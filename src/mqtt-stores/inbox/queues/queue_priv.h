@@ -81,6 +81,7 @@ struct inbox_segments {
 struct inbox_usage {
     uint64_t messages, bytes, disk_bytes;
     uint64_t kept_bytes; /* the part of disk_bytes that finished messages have */
+    uint64_t exchanges;  /* that dedup.c remembers */
 };
 
 /* An exchange whose message has left the queue, remembered to detect duplicates. */
@@ -183,6 +184,11 @@ const struct inbox_live *inbox_live_view(const struct inbox_session *s, struct i
 struct inbox_usage inbox_queue_usage(const struct inbox_session *s);
 /* The same for the footprint of its tenant on disk. */
 struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s);
+
+/* The disk budget does not stop a connected client with so few bytes: it takes them at once. */
+#define INBOX_CAUGHT_UP_BYTES 65536u
+/* The queue has needed that exception. It counts in inbox_footprint.overdrawn_bytes until it is empty. */
+void inbox_queue_set_overdrawn(struct inbox_machine *m, struct inbox_session *s);
 /* A row of a message has the fields of its queue between these two. */
 struct buf *inbox_message_row_begin(struct inbox_apply_ctx *st,
                                     const struct inbox_content *content);
@@ -311,12 +317,29 @@ void inbox_garbage_free_all(struct inbox_machine *m);
 #define INBOX_SEEN_KEPT_MAX 262144u
 #define INBOX_SEEN_KEPT_MS 600000u /* longer than publishers take to reconnect after a failure */
 #define INBOX_SEEN_FORGET_MAX 4u   /* exchanges for each new one */
+#define INBOX_SEEN_KEPT_FEW 16u    /* in place of INBOX_SEEN_KEPT_MIN, while memory is short */
+#define INBOX_EXCHANGE_BYTES 170u  /* of memory, with its publisher */
+
+/* What the exchanges of a tenant have left of their memory.
+ *
+ * Each connection with a will is a new publisher, so one client can make all queues of its tenant remember
+ * millions. Exchanges that are older than any retry give way first. */
+enum inbox_seen_room {
+    INBOX_SEEN_ROOM_PLENTY,
+    INBOX_SEEN_ROOM_SHORT, /* a queue keeps only a few old exchanges */
+    INBOX_SEEN_ROOM_NONE,  /* nor does a queue that has a few get any more */
+};
+
+/* bytes_max: of inbox_footprint.exchange_bytes; 0: no limit. */
+enum inbox_seen_room inbox_seen_room_of(const struct inbox_tenant *t, uint64_t bytes_max);
+/* The number of exchanges that a queue keeps, however old they are. */
+uint64_t inbox_seen_kept_min(enum inbox_seen_room room);
 
 /* Tells whether this exchange was stored before, or has been released. */
 bool inbox_dedup_has(const struct inbox_live *l, uint64_t publisher, uint64_t exchange);
 /* Remembers an exchange for which inbox_dedup_has is false. */
 void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
-                     const struct inbox_seen *seen);
+                     const struct inbox_seen *seen, enum inbox_seen_room room);
 void inbox_dedup_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
 void inbox_dedup_load(struct inbox_machine *m, struct inbox_session *s, struct str key_rest,
                       struct str fields);
@@ -329,15 +352,17 @@ void inbox_dedup_free(struct inbox_dedup *d);
 /* seen_set.c: the same for the exchanges of broadcasts */
 bool inbox_seen_set_has(const struct inbox_session *s, uint64_t publisher, uint64_t exchange);
 void inbox_seen_set_add(struct inbox_apply_ctx *st, struct inbox_session *s,
-                        const struct inbox_seen *seen);
+                        const struct inbox_seen *seen, enum inbox_seen_room room);
 void inbox_seen_set_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
 void inbox_seen_set_load(struct inbox_machine *m, struct inbox_session *s,
                          const struct inbox_seen *seen, uint64_t ms);
 /* Shares what was loaded so far. */
 void inbox_seen_set_loaded(struct inbox_machine *m, struct inbox_session *s);
+/* s->tenant is that of `to` already, and its former one still exists. */
 void inbox_seen_set_move(struct inbox_machine *from, struct inbox_machine *to,
                          struct inbox_session *s);
 uint64_t inbox_seen_set_count(const struct inbox_session *s);
+uint64_t inbox_seen_sets_memory(const struct inbox_machine *m); /* visits all sets */
 uint64_t inbox_seen_set_hash(const struct inbox_session *s);
 void inbox_seen_set_release(struct inbox_machine *m, struct inbox_session *s);
 

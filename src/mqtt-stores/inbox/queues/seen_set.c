@@ -4,7 +4,7 @@
  * The rows and the rules are those of dedup.c. But the devices of a fleet all remember the same
  * exchanges, so they share one set in memory. A session that gets a message changes to another set.
  *
- * 1. A shared set never changes, and a range has no two equal ones.
+ * 1. A shared set never changes, and a tenant has no two equal ones in a range. It pays for each once.
  * 2. Its entries are sorted by publisher and exchange. None is below a floor of its publisher.
  * 3. While the rows of a session are loaded, its set is private and unsorted. */
 #include <stdlib.h>
@@ -13,6 +13,9 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/queue_priv.h"
+
+#define SET_BYTES 160u
+#define ENTRY_BYTES 32u
 
 struct entry {
     uint64_t publisher, exchange, floor;
@@ -27,11 +30,13 @@ struct entries {
 /* What the last message has made of a set. Its other sessions need not compute that again. */
 struct change {
     struct entry added;
+    uint64_t count_min;
     struct entries forgotten;
     uint64_t hash, serial; /* of the result, which may be gone */
 };
 
 struct inbox_seen_set {
+    struct inbox_tenant *tenant; /* NULL: private */
     struct entries entries;
     uint64_t hash;
     uint64_t serial; /* 0: private */
@@ -86,10 +91,17 @@ static void rows_delete(struct inbox_apply_ctx *st, const struct inbox_session *
 
 /* --- sharing */
 
-static bool has_entries(const void *item, const void *key)
+static bool is_equal(const void *item, const void *key)
 {
-    const struct entries *a = &((const struct inbox_seen_set *)item)->entries, *b = key;
-    return a->count == b->count && memcmp(a->at, b->at, a->count * sizeof *a->at) == 0;
+    const struct inbox_seen_set *a = item, *b = key;
+    return a->tenant == b->tenant && a->entries.count == b->entries.count &&
+           memcmp(a->entries.at, b->entries.at, a->entries.count * sizeof(struct entry)) == 0;
+}
+
+/* The same in each build, as the replicas compare the sum with a limit. */
+static uint64_t memory_of(const struct inbox_seen_set *set)
+{
+    return SET_BYTES + set->entries.count * ENTRY_BYTES;
 }
 
 static bool has_serial(const void *item, const void *key)
@@ -98,19 +110,23 @@ static bool has_serial(const void *item, const void *key)
 }
 
 /* Returns the shared set with these entries. A session must take it. */
-static struct inbox_seen_set *set_ensure(struct inbox_machine *m, const struct entries *all)
+static struct inbox_seen_set *set_ensure(struct inbox_machine *m, struct inbox_tenant *t,
+                                         const struct entries *all)
 {
     size_t size = all->count * sizeof *all->at;
     uint64_t hash = hash_bytes(all->at, size, 0);
-    struct inbox_seen_set *set = map_find(&m->queues.seen_sets, hash, has_entries, all);
+    const struct inbox_seen_set wanted = {.tenant = t, .entries = *all};
+    struct inbox_seen_set *set = map_find(&m->queues.seen_sets, hash, is_equal, &wanted);
     if (set != NULL)
         return set;
 
     set = mem_new(sizeof *set);
     set->entries = (struct entries){memcpy(mem_alloc(size), all->at, size), all->count, all->count};
+    set->tenant = t;
     set->hash = hash;
     set->serial = ++m->queues.last_set_serial;
     map_put(&m->queues.seen_sets, hash, set);
+    t->footprint.exchange_bytes += memory_of(set);
     return set;
 }
 
@@ -121,8 +137,10 @@ void inbox_seen_set_release(struct inbox_machine *m, struct inbox_session *s)
     if (set == NULL || --set->session_count > 0)
         return;
 
-    if (set->serial != 0)
+    if (set->serial != 0) {
         must(map_del(&m->queues.seen_sets, set->hash, set));
+        set->tenant->footprint.exchange_bytes -= memory_of(set);
+    }
     mem_free(set->entries.at);
     mem_free(set->change.forgotten.at);
     mem_free(set);
@@ -140,12 +158,21 @@ void inbox_seen_set_move(struct inbox_machine *from, struct inbox_machine *to,
                          struct inbox_session *s)
 {
     if (s->queues.seen_set != NULL)
-        set_take(from, s, set_ensure(to, &s->queues.seen_set->entries));
+        set_take(from, s, set_ensure(to, s->tenant, &s->queues.seen_set->entries));
 }
 
 uint64_t inbox_seen_set_count(const struct inbox_session *s)
 {
     return s->queues.seen_set != NULL ? s->queues.seen_set->entries.count : 0;
+}
+
+uint64_t inbox_seen_sets_memory(const struct inbox_machine *m)
+{
+    uint64_t bytes = 0;
+    size_t at = 0;
+    for (const struct inbox_seen_set *set; (set = map_next(&m->queues.seen_sets, &at)) != NULL;)
+        bytes += memory_of(set);
+    return bytes;
 }
 
 uint64_t inbox_seen_set_hash(const struct inbox_session *s)
@@ -170,7 +197,7 @@ bool inbox_seen_set_has(const struct inbox_session *s, uint64_t publisher, uint6
 
 static void forget_old(struct entries *all, struct change *change)
 {
-    for (unsigned n = 0; n < INBOX_SEEN_FORGET_MAX && all->count >= INBOX_SEEN_KEPT_MIN; n++) {
+    for (unsigned n = 0; n < INBOX_SEEN_FORGET_MAX && all->count >= change->count_min; n++) {
         size_t oldest = 0;
         for (size_t i = 1; i < all->count; i++)
             if (all->at[i].ms < all->at[oldest].ms)
@@ -188,16 +215,18 @@ static void forget_old(struct entries *all, struct change *change)
 
 /* Returns the set with one more entry, and describes the difference in set->change. */
 static struct inbox_seen_set *successor_ensure(struct inbox_machine *m, struct inbox_seen_set *set,
-                                               const struct entry *added)
+                                               const struct entry *added, uint64_t count_min)
 {
     struct change *change = &set->change;
     struct inbox_seen_set *next =
         map_find(&m->queues.seen_sets, change->hash, has_serial, &change->serial);
-    if (next != NULL && memcmp(&change->added, added, sizeof *added) == 0)
+    if (next != NULL && change->count_min == count_min &&
+        memcmp(&change->added, added, sizeof *added) == 0)
         return next;
 
     struct entries all = {0};
     change->added = *added;
+    change->count_min = count_min;
     change->forgotten.count = 0;
     for (size_t i = 0; i < set->entries.count; i++) {
         const struct entry *e = &set->entries.at[i];
@@ -211,7 +240,7 @@ static struct inbox_seen_set *successor_ensure(struct inbox_machine *m, struct i
     memmove(&all.at[at + 1], &all.at[at], (all.count - 1 - at) * sizeof *all.at);
     all.at[at] = *added;
 
-    next = set_ensure(m, &all);
+    next = set_ensure(m, set->tenant, &all);
     change->hash = next->hash;
     change->serial = next->serial;
     mem_free(all.at);
@@ -219,8 +248,12 @@ static struct inbox_seen_set *successor_ensure(struct inbox_machine *m, struct i
 }
 
 void inbox_seen_set_add(struct inbox_apply_ctx *st, struct inbox_session *s,
-                        const struct inbox_seen *seen)
+                        const struct inbox_seen *seen, enum inbox_seen_room room)
 {
+    /* Even a change that adds nothing copies the set, if only some of its sessions get the message. */
+    if (room == INBOX_SEEN_ROOM_NONE && inbox_seen_set_count(s) >= INBOX_SEEN_KEPT_FEW)
+        return;
+
     struct entry added = {.publisher = seen->publisher,
                           .exchange = seen->exchange,
                           .floor = usec_min(seen->floor, seen->exchange),
@@ -234,10 +267,11 @@ void inbox_seen_set_add(struct inbox_apply_ctx *st, struct inbox_session *s,
 
     struct inbox_seen_set *set = s->queues.seen_set;
     if (set == NULL) {
-        set_take(st->m, s, set_ensure(st->m, &(struct entries){.at = &added, .count = 1}));
+        set_take(st->m, s,
+                 set_ensure(st->m, s->tenant, &(struct entries){.at = &added, .count = 1}));
         return;
     }
-    struct inbox_seen_set *next = successor_ensure(st->m, set, &added);
+    struct inbox_seen_set *next = successor_ensure(st->m, set, &added, inbox_seen_kept_min(room));
     rows_delete(st, s, &set->change.forgotten);
     set_take(st->m, s, next);
 }
@@ -271,5 +305,5 @@ void inbox_seen_set_loaded(struct inbox_machine *m, struct inbox_session *s)
         return;
 
     qsort(set->entries.at, set->entries.count, sizeof *set->entries.at, entry_cmp);
-    set_take(m, s, set_ensure(m, &set->entries));
+    set_take(m, s, set_ensure(m, s->tenant, &set->entries));
 }

@@ -33,6 +33,7 @@ enum inbox_flag {
     INBOX_FLAG_AWAITS_HANDOVER = 1 << 20,
     INBOX_FLAG_TENANT_SHARE = 1 << 21,
     INBOX_FLAG_MAY_OVERDRAW = 1 << 22,
+    INBOX_FLAG_OVERDRAWN = 1 << 23,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */

@@ -201,6 +201,7 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                       (m->limits.takes_warnings ? INBOX_FLAG_TAKES_WARNINGS : 0u) |
                       (m->limits.share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u) |
                       (m->limits.share.may_overdraw ? INBOX_FLAG_MAY_OVERDRAW : 0u) |
+                      (m->limits.share.is_overdrawn ? INBOX_FLAG_OVERDRAWN : 0u) |
                       (m->is_unrepeatable ? INBOX_FLAG_UNREPEATABLE : 0u) |
                       (m->is_never_dropped ? INBOX_FLAG_NEVER_DROPPED : 0u) |
                       (m->has_copies ? INBOX_FLAG_COPIES : 0u) |
@@ -219,6 +220,8 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                       m->limits.share.name_bytes_max);
         inbox_put_u64(out, INBOX_TAG(insert_message, tenant_bytes_max),
                       m->limits.share.disk_bytes_max);
+        inbox_put_u64(out, INBOX_TAG(insert_message, exchange_bytes_max),
+                      m->publisher != 0 ? m->limits.share.exchange_bytes_max : 0);
         inbox_put_u64(out, INBOX_TAG(insert_message, lifetime_ms), m->lifetime_ms);
     }
     if (m->payload.origin != 0) {
@@ -359,6 +362,11 @@ void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref)
     inbox_put_u64(out, INBOX_TAG(delete_command, flags), INBOX_FLAG_CLEAN);
 }
 
+void inbox_command_may_wait(struct buf *out)
+{
+    inbox_put_u64(out, INBOX_TAG(attach_command, may_wait), 1); /* the others have the same tag */
+}
+
 void inbox_command_unbind(struct buf *out, const struct inbox_ref *ref)
 {
     command_begin(out, INBOX_K_UNBIND);
@@ -395,7 +403,8 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     if (!inbox_record_open(bytes, &kind, &fields) || kind != INBOX_K_REPLY)
         return false;
     const struct inbox_reply_record f = inbox_reply_record_of(fields);
-    bool is_outcome = f.outcome <= INBOX_E_PUSHED || f.outcome == INBOX_E_BOUND;
+    bool is_outcome =
+        f.outcome <= INBOX_E_PUSHED || f.outcome == INBOX_E_BOUND || f.outcome == INBOX_E_LATER;
     if (f.is_truncated || !is_outcome || f.options > UINT8_MAX || f.sub_id > UINT32_MAX ||
         !inbox_owner_decode(&f.owner, &out->old))
         return false;
@@ -413,6 +422,7 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->dropped = f.dropped;
     out->floor = f.floor;
     out->token = f.token;
+    out->work_bytes = f.work_bytes;
     out->hlc = f.hlc;
     out->options = (uint8_t)f.options;
     out->sub_id = (uint32_t)f.sub_id;

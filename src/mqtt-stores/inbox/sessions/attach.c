@@ -1,7 +1,37 @@
 /* The commands with which a connection takes, leaves or deletes a session.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/capacity.h"
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/sessions/session_priv.h"
+
+#define ENTRY_WORK_BYTES_MAX capacity("work of an entry", 1 << 20, 0)
+/* The size of a log entry limits work that is in proportion to the commands. */
+#define LIGHT_WORK_BYTES capacity("light work", 2048, 0)
+#define LIGHT_WORK_FACTOR 4u
+
+void inbox_sessions_begin_entry(struct inbox_machine *m)
+{
+    m->sessions.entry_work_bytes = 0;
+}
+
+/* Counts the work of a command for its log entry, or answers INBOX_E_LATER and returns true.
+ *
+ * A command of a hundred bytes can move a will of 256 KiB, or delete 10,000 subscriptions. When a site loses
+ * its network, or a fleet returns with Clean Start, one entry has thousands of them and takes one turn. */
+static bool must_wait(struct inbox_apply_ctx *st, uint64_t work_bytes, bool may_wait)
+{
+    uint64_t *of_entry = &st->m->sessions.entry_work_bytes;
+    if (work_bytes <= LIGHT_WORK_BYTES + LIGHT_WORK_FACTOR * st->in->command.n)
+        return false;
+
+    if (may_wait && *of_entry >= ENTRY_WORK_BYTES_MAX) {
+        inbox_reply_outcome(st, INBOX_E_LATER);
+        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, work_bytes), work_bytes);
+        return true;
+    }
+    *of_entry += work_bytes;
+    return false;
+}
 
 static bool is_valid_attach(const struct inbox_attach_command *f, struct inbox_owner *out_owner)
 {
@@ -138,16 +168,21 @@ void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields)
     uint64_t former = s != NULL ? s->incarnation : 0, token = f.token;
     if (s != NULL && refuse_attach(st, s, &f))
         return;
+
+    /* A session without expiry ends with its connection, also when that is taken over now. */
+    bool has_ended = s != NULL && (inbox_session_end_ms(s) <= hlc_ms(st->in->hlc) ||
+                                   (s->owner_entry != NULL && s->expiry_sec == 0));
+    bool must_end = has_ended || (f.flags & INBOX_FLAG_CLEAN);
+    if (s != NULL && must_wait(st, inbox_session_work_bytes(s, must_end), f.may_wait))
+        return;
+
     if (s != NULL && s->owner_entry != NULL) {
         old = s->owner_entry->owner;
         if (st->in->has_host)
             notify_taken_over(st, s, &old);
         inbox_presence_end(st, s, STR("KICKED"));
     }
-    /* A session without expiry ends with its connection, also when that is taken over now. */
-    bool has_ended = s != NULL && (inbox_session_end_ms(s) <= hlc_ms(st->in->hlc) ||
-                                   (s->owner_entry != NULL && s->expiry_sec == 0));
-    if (s != NULL && (has_ended || (f.flags & INBOX_FLAG_CLEAN))) {
+    if (s != NULL && must_end) {
         inbox_session_end(st, s,
                           !has_ended           ? INBOX_DROP_CLEAN_START
                           : s->expiry_sec == 0 ? INBOX_DROP_ENDED
@@ -203,6 +238,9 @@ void inbox_apply_detach(struct inbox_apply_ctx *st, struct str fields)
         inbox_reply_outcome(st, INBOX_E_INVALID);
         return;
     }
+    if (must_wait(st, inbox_session_work_bytes(s, /*may_end=*/f.expiry_sec == 0), f.may_wait))
+        return;
+
     if (!(f.flags & INBOX_FLAG_KEEP_WILL))
         inbox_session_drop_will(st, s);
     s->expiry_sec = (uint32_t)f.expiry_sec;
@@ -240,6 +278,9 @@ void inbox_apply_delete(struct inbox_apply_ctx *st, struct str fields)
         inbox_reply_outcome(st, incarnation != s->incarnation ? INBOX_E_NONE : INBOX_E_CONFLICT);
         return;
     }
+    if (must_wait(st, inbox_session_work_bytes(s, /*may_end=*/true), f.may_wait))
+        return;
+
     if (s->owner_entry != NULL && st->in->has_host)
         notify_taken_over(st, s, &s->owner_entry->owner);
     inbox_session_end(st, s,

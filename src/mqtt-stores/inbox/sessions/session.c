@@ -141,6 +141,8 @@ void inbox_session_free_all(struct inbox_machine *m)
 
 /* --- the end */
 
+#define SESSION_ROWS 6u /* that the end of an empty session deletes */
+
 uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
                            enum inbox_drop_cause cause)
 {
@@ -164,6 +166,17 @@ uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
         (void)inbox_qos0_drop(st, s);
     inbox_holds_pass(st, s);
     return missed;
+}
+
+uint64_t inbox_session_work_bytes(const struct inbox_session *s, bool may_end)
+{
+    uint64_t will_bytes = s->will != NULL ? s->will->len : 0;
+    if (!may_end)
+        return will_bytes;
+
+    uint64_t row_count = SESSION_ROWS + s->sub_count + inbox_queue_count(s) + inbox_qos0_count(s);
+    row_count += inbox_seen_set_count(s) + (s->live ? inbox_dedup_count(s->live->dedup) : 0);
+    return will_bytes + row_count * inbox_deletion_bytes(s->tenant->len + s->client_len);
 }
 
 /* Publishes the will and deletes all rows: subscriptions (SUB), queues, inbound QoS 2 exchanges

@@ -43,6 +43,8 @@ void inbox_session_clear_owner(struct inbox_machine *m, struct inbox_session *s)
 const struct inbox_owner_entry *inbox_owner_next(const struct inbox_machine *m, size_t *at);
 void inbox_orphans_free(struct inbox_machine *m);
 void inbox_session_free_all(struct inbox_machine *m); /* with the wills; the rows stay */
+/* About the bytes that a replica copies or deletes for the will of a session, and with may_end for its rows. */
+uint64_t inbox_session_work_bytes(const struct inbox_session *s, bool may_end);
 /* Ends a session: removes its rows, asks the host to remove its routes, and publishes its will. */
 void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
                        enum inbox_drop_cause cause);
@@ -63,6 +65,8 @@ uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
 void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
                             const struct inbox_session *s, bool is_present,
                             const struct inbox_owner *old);
+void inbox_sessions_begin_entry(
+    struct inbox_machine *m); /* before the first command of a log entry */
 void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields);
 void inbox_apply_detach(struct inbox_apply_ctx *st, struct str fields);
 void inbox_apply_unbind(struct inbox_apply_ctx *st, struct str fields);

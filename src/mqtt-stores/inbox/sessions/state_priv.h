@@ -9,6 +9,7 @@ struct inbox_sessions_machine {
     struct map owners, wills;
     struct heap retry;            /* pending wills by their next attempt */
     struct inbox_orphan *orphans; /* not replicated: the last ones, by hash; NULL: none */
+    uint64_t entry_work_bytes;    /* of the log entry that is being applied (attach.c) */
 };
 
 struct inbox_sessions_session {

@@ -31,6 +31,7 @@ enum outcome stores_inbox_outcome(uint8_t outcome)
     case INBOX_E_DEFERRED:
     case INBOX_E_NEEDS_BYTES:
     case INBOX_E_PUSHED:
+    case INBOX_E_LATER:
         break;
     }
     return OUTCOME_E_INVALID;

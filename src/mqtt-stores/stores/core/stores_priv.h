@@ -30,7 +30,7 @@ struct stores_client {
     struct directory_loop *directory;
     struct stores_admission admission;
     struct stores_group_checks group_checks;
-    struct stores_detaches detaches;
+    struct stores_heavy_commands heavy;
     struct stores_orphans orphans;
     struct stores_purge_progress purge_progress;
     struct stores_route_audit route_audit;

@@ -119,6 +119,7 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
         return true;
     case INBOX_E_NEEDS_BYTES:
     case INBOX_E_BOUND:
+    case INBOX_E_LATER:
     case INBOX_E_MOVED:
     case INBOX_E_EXISTS:
     case INBOX_E_NO_SUB:

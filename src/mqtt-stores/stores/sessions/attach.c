@@ -19,6 +19,7 @@
  *   OWNER --no owner with a will, or waited long enough--> ATTACH
  *   ATTACH --answered--> done
  *      |--inbox has seen a higher token--> refused, or ATTACH with a higher token
+ *      |--the log entry has no time for it--> ATTACH, at its turn (heavy.c)
  *      |--wills--> QUERY --attached, no wills--> done
  *      \--answer lost--> BARRIER --> QUERY --not attached--> ATTACH
  *
@@ -27,6 +28,7 @@
 #include "base/mem.h"
 #include "codec/msg.h"
 #include "stores/core/inbox_reply_priv.h"
+#include "stores/sessions/heavy_priv.h"
 #include "stores/sessions/live_priv.h"
 #include "stores/core/op_priv.h"
 #include "stores/sessions/push_priv.h"
@@ -51,6 +53,7 @@ enum attach_step {
 
 struct attach {
     struct stores_op op;
+    struct stores_heavy heavy;
     enum attach_step step;
     stores_attached_cb *done;
     void *arg;
@@ -99,7 +102,7 @@ static void send_attach(struct attach *attach, uint64_t token_above)
     attach->op.bytes.n = 0;
     buf_put_str(&attach->op.bytes, buf_str(&attach->command));
     inbox_command_attach_token(&attach->op.bytes, attach->token);
-    stores_op_send(&attach->op);
+    stores_heavy_send(&attach->heavy, &attach->op);
 }
 
 /* ---- result ---- */
@@ -273,6 +276,20 @@ static void on_not_attached(struct attach *attach, uint64_t token)
         send_attach(attach, 0);
 }
 
+/* The inbox has returned the attach as too heavy, and its turn has come. */
+static void on_turn(struct stores_op *op)
+{
+    struct attach *attach = container_of(op, struct attach, op);
+    bool is_current = is_connection_current(attach);
+    if (is_current && net_loop_now(op->client->net) < attach->deadline) {
+        send_attach(attach, 0);
+        return;
+    }
+
+    stores_heavy_end(&attach->heavy);
+    attach_fail(attach, is_current ? OUTCOME_E_UNAVAILABLE : OUTCOME_E_CONFLICT);
+}
+
 /* Processes the answer to the attach command. */
 static void on_attach_reply(struct attach *attach, enum outcome outcome,
                             const struct inbox_reply *reply)
@@ -398,6 +415,9 @@ static void on_reply(struct stores_op *op, enum outcome outcome, const struct kv
         on_owner_reply(attach, outcome, kv);
         return;
     }
+    if (attach->step == STEP_ATTACH && stores_heavy_wait(&attach->heavy, outcome, kv, on_turn))
+        return;
+
     if (outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, &reply))
         outcome = OUTCOME_E_INVALID;
     if (outcome == OUTCOME_OK && reply.outcome == INBOX_OK && reply.has_wills &&
@@ -443,7 +463,6 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
         codec_msg_encode_origin(&c->scratch,
                                 &(struct codec_msg_origin){a->user, a->address, a->will_login});
     }
-    live->will_kib = (uint16_t)usec_min(c->scratch.n >> 10, UINT16_MAX);
 
     bool is_limited = a->queue_len_max > 0 && a->queue_len_max < INBOX_LIMIT_MAX;
     struct inbox_attach command = {.tenant = a->tenant,

@@ -1,65 +1,70 @@
-/* Tells the inbox that a connection has ended.
- *
- * The command has a hundred bytes, but makes each replica copy the will several times. When a site loses its
- * network, one log entry would move the large wills of thousands of devices in one turn. So a loop has only
- * some of those in progress, and the others wait here.
+/* Tells the inbox that a connection or a session has ended.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "stores/sessions/detach_priv.h"
-
-#include "base/capacity.h"
 #include "stores/core/inbox_reply_priv.h"
-#include "stores/core/op_priv.h"
 #include "stores/core/stores_priv.h"
+#include "stores/sessions/heavy_priv.h"
 #include "stores/sessions/live_priv.h"
+#include "stores/sessions/session_priv.h"
 
-#define LARGE_WILL_KIB 2u
-#define MOVING_KIB_MAX capacity("KiB of moving wills", 2048, 1)
-
-struct detach {
+struct ending {
     struct stores_op op;
-    struct list link; /* in stores_detaches.waiting */
-    size_t will_kib;  /* of a large will, until the first attempt has ended; otherwise 0 */
+    struct stores_heavy heavy;
+    size_t command_len; /* without what stores_heavy_send appends */
+    bool is_detach;
     stores_done *done;
     void *arg;
 };
 
-void stores_detaches_init(struct stores_client *c)
+static void send_again(struct stores_op *op)
 {
-    list_init(&c->detaches.waiting);
+    struct ending *e = container_of(op, struct ending, op);
+    op->bytes.n = e->command_len;
+    op->deadline = 0;
+    stores_heavy_send(&e->heavy, op);
 }
 
-void stores_detaches_continue(struct stores_client *c)
-{
-    struct stores_detaches *all = &c->detaches;
-    while (!list_empty(&all->waiting) && (all->moving_kib < MOVING_KIB_MAX || !c->may_postpone)) {
-        struct detach *detach = container_of(list_pop_front(&all->waiting), struct detach, link);
-        all->moving_kib += detach->will_kib;
-        stores_op_send(&detach->op);
-    }
-}
-
-/* Repeats the command until it succeeds. Otherwise the session would stay attached to a living
+/* Repeats a detach until it succeeds. Otherwise the session would stay attached to a living
  * node: it would not expire, and its will would not be published. */
 static void on_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct detach *detach = container_of(op, struct detach, op);
+    struct ending *e = container_of(op, struct ending, op);
     struct inbox_reply reply;
-    if (!stores_inbox_reply_take(op, kv, &outcome, &reply))
+    if (stores_heavy_wait(&e->heavy, outcome, kv, send_again) ||
+        !stores_inbox_reply_take(op, kv, &outcome, &reply))
         return;
 
-    op->client->detaches.moving_kib -= detach->will_kib;
-    detach->will_kib = 0;
-    stores_detaches_continue(op->client);
-
-    stores_done *done = detach->done;
-    void *arg = detach->arg;
-    detach->done = NULL;
-    if (!outcome_is_temporary(outcome) || !stores_op_retry_forever(op))
+    stores_done *done = e->done;
+    void *arg = e->arg;
+    e->done = NULL;
+    if (!e->is_detach || !outcome_is_temporary(outcome) || !stores_op_retry_forever(op))
         stores_op_free(op);
     if (done != NULL)
         done(arg, outcome);
 }
+
+static struct ending *ending_new(struct stores_client *c, const struct stores_session *s,
+                                 stores_done *done, void *arg)
+{
+    struct ending *e = stores_op_new(c, STORES_TABLE_INBOX, sizeof *e, on_reply);
+    e->done = done;
+    e->arg = arg;
+    inbox_key(&e->op.key, s->tenant, s->client);
+    return e;
+}
+
+static void ending_send(struct ending *e)
+{
+    e->command_len = e->op.bytes.n;
+    stores_heavy_send(&e->heavy, &e->op);
+}
+
+static struct inbox_ref ref_of(const struct stores_session *s)
+{
+    return (struct inbox_ref){s->tenant, s->client, s->incarnation, s->attach_seq};
+}
+
+/* ---- the connection ---- */
 
 /* The will replaces the retained messages of other clients up to this time; 0: all of them.
  *
@@ -78,7 +83,7 @@ static uint64_t alive_hlc_of(struct stores_client *c, const struct stores_detach
 static void put_command(struct stores_op *op, const struct stores_session *s,
                         const struct stores_detach *d)
 {
-    struct inbox_detach command = {.ref = {s->tenant, s->client, s->incarnation, s->attach_seq},
+    struct inbox_detach command = {.ref = ref_of(s),
                                    .expiry_sec = d->expiry_sec,
                                    .keep_will = !d->is_will_discarded,
                                    .sent = d->sent_seq,
@@ -88,7 +93,6 @@ static void put_command(struct stores_op *op, const struct stores_session *s,
         command.alive_hlc = alive_hlc_of(op->client, d);
     }
 
-    inbox_key(&op->key, s->tenant, s->client);
     inbox_command_detach(&op->bytes, &command);
 }
 
@@ -96,22 +100,36 @@ static void put_command(struct stores_op *op, const struct stores_session *s,
 void stores_detach(struct stores_client *c, const struct stores_session *s,
                    const struct stores_detach *d, stores_done *done, void *arg)
 {
-    struct detach *detach = stores_op_new(c, STORES_TABLE_INBOX, sizeof *detach, on_reply);
-    detach->done = done;
-    detach->arg = arg;
-    put_command(&detach->op, s, d);
+    struct ending *e = ending_new(c, s, done, arg);
+    e->is_detach = true;
+    put_command(&e->op, s, d);
 
     struct stores_live_session *live = stores_live_session_find(c, s->tenant, s->client);
-    if (live != NULL && live->incarnation == s->incarnation && live->attach_seq == s->attach_seq) {
-        if (!d->is_will_discarded && live->will_kib >= LARGE_WILL_KIB)
-            detach->will_kib = live->will_kib;
+    if (live != NULL && live->incarnation == s->incarnation && live->attach_seq == s->attach_seq)
         stores_live_session_free(c, live);
-    }
+    ending_send(e);
+}
 
-    if (detach->will_kib == 0) {
-        stores_op_send(&detach->op);
-        return;
-    }
-    list_push_back(&c->detaches.waiting, &detach->link);
-    stores_detaches_continue(c);
+/* ---- the session ---- */
+
+static void send_delete(struct stores_client *c, const struct stores_session *s,
+                        void (*encode)(struct buf *, const struct inbox_ref *), stores_done *done,
+                        void *arg)
+{
+    struct ending *e = ending_new(c, s, done, arg);
+    struct inbox_ref ref = ref_of(s);
+    encode(&e->op.bytes, &ref);
+    ending_send(e);
+}
+
+void stores_delete_session(struct stores_client *c, const struct stores_session *s,
+                           stores_done *done, void *arg)
+{
+    send_delete(c, s, inbox_command_delete, done, arg);
+}
+
+void stores_delete_for_clean_start(struct stores_client *c, const struct stores_session *s,
+                                   stores_done *done, void *arg)
+{
+    send_delete(c, s, inbox_command_clean_start, done, arg);
 }

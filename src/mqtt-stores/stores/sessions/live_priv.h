@@ -20,7 +20,6 @@ struct stores_live_session {
     uint64_t pushed_hlc;     /* the latest log entry that has pushed a message */
     struct buf deferred;     /* QoS 0 messages that were pushed during the attach (push.c) */
     uint32_t dropped_count;  /* those that found no room there */
-    uint16_t will_kib;       /* the size of its will, rounded down */
     bool is_abandoned;       /* the connection ended during the attach */
     struct list verify_link; /* in stores_verify.waiting */
 };

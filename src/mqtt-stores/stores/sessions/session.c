@@ -349,35 +349,16 @@ void stores_will_done(struct stores_client *c, struct str tenant, struct str cli
     stores_op_send(&request->op);
 }
 
-static void send_for_session(struct stores_client *c, const struct stores_session *s,
-                             void (*encode)(struct buf *, const struct inbox_ref *),
-                             stores_done *done, void *arg)
-{
-    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
-    struct inbox_ref ref = ref_of(s);
-    request->done = done;
-    request->arg = arg;
-    encode(&request->op.bytes, &ref);
-    stores_op_send(&request->op);
-}
-
-void stores_delete_session(struct stores_client *c, const struct stores_session *s,
-                           stores_done *done, void *arg)
-{
-    send_for_session(c, s, inbox_command_delete, done, arg);
-}
-
-void stores_delete_for_clean_start(struct stores_client *c, const struct stores_session *s,
-                                   stores_done *done, void *arg)
-{
-    send_for_session(c, s, inbox_command_clean_start, done, arg);
-}
-
 void stores_unbind_session(struct stores_client *c, const struct stores_session *s,
                            stores_done *done, void *arg)
 {
     must(stores_can(c, FORMAT_CAN_BOUND_SESSIONS));
-    send_for_session(c, s, inbox_command_unbind, done, arg);
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
+    struct inbox_ref ref = ref_of(s);
+    request->done = done;
+    request->arg = arg;
+    inbox_command_unbind(&request->op.bytes, &ref);
+    stores_op_send(&request->op);
 }
 
 static void finish_purge(struct session_op *request, enum outcome outcome,

@@ -22,9 +22,10 @@ struct stores_group_checks {
     struct net_timer timer;
 };
 
-struct stores_detaches {
-    struct list waiting; /* those with large wills (detach.c) */
-    size_t moving_kib;   /* of the large wills whose detaches are in progress */
+struct stores_heavy_commands {
+    struct list waiting;    /* of struct stores_heavy */
+    uint64_t running_bytes; /* the work of those that have had to wait, and are in progress */
+    bool is_resuming;
 };
 
 struct stores_purge_progress {

@@ -20,7 +20,7 @@
 
 #define TENANTS_KEY "tenants.stored" /* for each tenant: its id, and its footprint as varints */
 #define MEMORY_KEY "memory.room"     /* a varint */
-#define ANNOUNCED_MAX 1024u          /* tenants; the row then has less than 45 KB */
+#define ANNOUNCED_MAX 1024u          /* tenants; the row then has less than 50 KB */
 #define NOTICEABLE_DIVISOR 64u
 #define NOTICEABLE_BYTES_MIN 65536u
 
@@ -70,6 +70,7 @@ static struct stores_footprint_table *tally_take(struct tally *t,
         to->group_bytes = join(to->group_bytes, t->entry[i].value.group_bytes);
         to->memory_bytes = join(to->memory_bytes, t->entry[i].value.memory_bytes);
         to->name_bytes = join(to->name_bytes, t->entry[i].value.name_bytes);
+        to->overdrawn_bytes = join(to->overdrawn_bytes, t->entry[i].value.overdrawn_bytes);
     }
     for (size_t i = 0; i < table->count; i++)
         table->name_bytes += table->entry[i].value.name_bytes;
@@ -103,6 +104,17 @@ static bool publish(struct net_loop *loop, struct stores_footprint_table *_Atomi
 
 /* ---- each loop ---- */
 
+static struct stores_footprint footprint_of(const struct inbox_footprint *f)
+{
+    return (struct stores_footprint){
+        .disk_bytes = f->disk_bytes,
+        .group_bytes = f->group_bytes,
+        .memory_bytes = f->memory_bytes + f->name_bytes + f->exchange_bytes,
+        .name_bytes = f->name_bytes,
+        .overdrawn_bytes = f->overdrawn_bytes,
+    };
+}
+
 bool stores_census_take(struct stores_client *c)
 {
     struct tally tally = {0};
@@ -110,9 +122,7 @@ bool stores_census_take(struct stores_client *c)
     list_each_item (replica, &c->disk.replicas, const struct stores_replica, link) {
         struct inbox_footprint f;
         for (size_t at = 0; inbox_machine_footprint_next(replica->machine, &at, &tenant, &f);)
-            tally_add(&tally, stores_footprint_id(tenant),
-                      (struct stores_footprint){f.disk_bytes, f.group_bytes,
-                                                f.memory_bytes + f.name_bytes, f.name_bytes});
+            tally_add(&tally, stores_footprint_id(tenant), footprint_of(&f));
     }
 
     list_each_item (replica, &c->census.retain_replicas, const struct stores_replica, link) {
@@ -189,7 +199,8 @@ static bool has_change(const struct stores_footprint_table *a,
         if (differs_noticeably(x.disk_bytes, y.disk_bytes) ||
             differs_noticeably(x.group_bytes, y.group_bytes) ||
             differs_noticeably(x.memory_bytes, y.memory_bytes) ||
-            differs_noticeably(x.name_bytes, y.name_bytes))
+            differs_noticeably(x.name_bytes, y.name_bytes) ||
+            differs_noticeably(x.overdrawn_bytes, y.overdrawn_bytes))
             return true;
     }
     return false;
@@ -222,6 +233,7 @@ static void tenants_announce(struct cluster_view *view, const struct stores_foot
         buf_put_varint(&value, e->value.group_bytes);
         buf_put_varint(&value, e->value.memory_bytes);
         buf_put_varint(&value, e->value.name_bytes);
+        buf_put_varint(&value, e->value.overdrawn_bytes);
     }
 
     must(cluster_row_put(view, CLUSTER_SPACE_NODE, STR(TENANTS_KEY), buf_str(&value)));
@@ -238,6 +250,7 @@ static void tally_add_row(struct tally *t, struct str value)
         f.group_bytes = codec_cursor_varint(&in);
         f.memory_bytes = codec_cursor_varint(&in);
         f.name_bytes = codec_cursor_varint(&in);
+        f.overdrawn_bytes = codec_cursor_varint(&in);
         if (in.bad)
             return;
         tally_add(t, id, f);

@@ -301,6 +301,52 @@ START_TEST(many_exchanges_of_broadcasts_are_forgotten_when_old)
 }
 END_TEST
 
+/* Sends the exchanges of so many new publishers to two devices. Returns the memory for all exchanges. */
+static uint64_t send_exchanges(struct fleet *f, uint64_t first, uint64_t count, bool is_broadcast,
+                               uint64_t bytes_max)
+{
+    for (uint64_t n = first; n < first + count; n++) {
+        struct inbox_message m = exchange_message(n, 1, 0);
+        m.is_broadcast = is_broadcast;
+        m.limits.share.exchange_bytes_max = bytes_max;
+        ck_assert_uint_eq(send_to(f, 3, 2, m), INBOX_OK);
+    }
+    inbox_machine_check(f->w.r.m);
+    return session_of(f, 0)->tenant->footprint.exchange_bytes;
+}
+
+START_TEST(exchanges_stay_within_their_memory)
+{
+    const uint64_t max = 10000;
+    struct fleet f;
+    fleet_open(&f);
+    f.size = 20;
+
+    uint64_t bytes = send_exchanges(&f, 1, 600, /*is_broadcast=*/_i, max);
+    ck_assert_uint_ge(bytes, max);
+    ck_assert_uint_le(bytes, max + 2 * INBOX_EXCHANGE_BYTES);
+
+    split_and_merge(&f, 128);
+    ck_assert_uint_eq(session_of(&f, 0)->tenant->footprint.exchange_bytes, bytes);
+    fixture_close(&f.w);
+}
+END_TEST
+
+START_TEST(old_exchanges_give_way_to_recent_ones)
+{
+    struct fleet f;
+    fleet_open(&f);
+    f.size = 20;
+    uint64_t bytes = send_exchanges(&f, 1, 300, /*is_broadcast=*/_i, /*bytes_max=*/0);
+
+    advance_time(&f.w, 3600000);
+    ck_assert_uint_le(send_exchanges(&f, 1000, 50, _i, 2 * bytes), bytes + bytes / 20);
+    for (uint64_t n = 1000; n < 1050; n++)
+        ck_assert_uint_eq(send_to(&f, 3, 2, exchange_message(n, 1, 0)), INBOX_E_DUPLICATE);
+    fixture_close(&f.w);
+}
+END_TEST
+
 START_TEST(merged_range_keeps_one_copy)
 {
     struct fleet f;
@@ -414,6 +460,8 @@ Suite *inbox_broadcast_suite(void)
     tcase_add_test(t, rolling_queue_keeps_few_payloads_of_interleaved_series);
     tcase_add_test(t, exchanges_of_broadcasts_let_a_session_rest);
     tcase_add_test(t, many_exchanges_of_broadcasts_are_forgotten_when_old);
+    tcase_add_loop_test(t, exchanges_stay_within_their_memory, 0, 2);
+    tcase_add_loop_test(t, old_exchanges_give_way_to_recent_ones, 0, 2);
     tcase_add_loop_test(t, merged_range_keeps_one_copy, 0, 2);
     tcase_add_loop_test(t, payload_expires_behind_a_lasting_message, 0, 2);
     tcase_add_loop_test(t, no_payload_goes_early_or_stays, 0, 8);

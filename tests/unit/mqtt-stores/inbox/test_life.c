@@ -407,6 +407,55 @@ START_TEST(bound_session_refuses_another_user)
 }
 END_TEST
 
+/* Sets off the will of a session with a detach, a delete or a Clean Start. */
+static uint8_t end_session(struct fixture *w, const struct inbox_ref *ref, int how, bool may_wait)
+{
+    struct inbox_attach a = attach_of("", 2);
+    a.client = ref->client;
+    a.clean_start = true;
+    if (how == 0)
+        inbox_command_detach(&w->command, &(struct inbox_detach){.ref = *ref, .keep_will = true});
+    else if (how == 1)
+        inbox_command_delete(&w->command, ref);
+    else
+        inbox_command_attach(&w->command, &a);
+
+    if (may_wait)
+        inbox_command_may_wait(&w->command);
+    uint8_t outcome = apply(w);
+    w->r.sub++;
+    return outcome;
+}
+
+START_TEST(log_entry_moves_only_some_large_wills)
+{
+    static char will[250000];
+    static const char *const names[] = {"a", "b", "c", "d", "e", "f", "g", "small"};
+    struct inbox_ref ref[countof(names)];
+    struct fixture w;
+    fixture_open(&w);
+    for (size_t i = 0; i < countof(names); i++) {
+        struct inbox_attach a = attach_of(names[i], 1);
+        a.will = str_view(will, i < 7 ? sizeof will : 100);
+        ref[i] = attach(&w, &a);
+    }
+
+    for (size_t i = 0; i < 5; i++)
+        ck_assert_uint_eq(end_session(&w, &ref[i], _i, /*may_wait=*/true), INBOX_OK);
+    ck_assert_uint_eq(end_session(&w, &ref[5], _i, /*may_wait=*/true), INBOX_E_LATER);
+    ck_assert_uint_ge(w.reply.work_bytes, sizeof will);
+    ck_assert_uint_eq(w.r.out.row_count + w.r.out.effect_count, 0);
+
+    ck_assert_uint_eq(end_session(&w, &ref[7], _i, /*may_wait=*/true), INBOX_OK);
+    ck_assert_uint_eq(end_session(&w, &ref[6], _i, /*may_wait=*/false), INBOX_OK);
+
+    w.r.sub = 0;
+    ck_assert_uint_eq(end_session(&w, &ref[5], _i, /*may_wait=*/true), INBOX_OK);
+    ck_assert_uint_eq(inbox_machine_will_count(w.r.m), countof(names));
+    fixture_close(&w);
+}
+END_TEST
+
 Suite *inbox_life_suite(void)
 {
     Suite *s = suite_create("inbox life");
@@ -424,6 +473,7 @@ Suite *inbox_life_suite(void)
     tcase_add_loop_test(t, attach_of_a_node_that_is_back_is_known_after_a_reload, 0, 2);
     tcase_add_test(t, sessions_of_a_dead_node);
     tcase_add_loop_test(t, bound_session_refuses_another_user, 0, 2);
+    tcase_add_loop_test(t, log_entry_moves_only_some_large_wills, 0, 3);
     suite_add_tcase(s, t);
     return s;
 }
