@@ -68,11 +68,19 @@ enum broker_gate {
     BROKER_GATE_COUNT,
 };
 
+/* Connections that continue in a later turn (client/input.c). */
+struct broker_input_queue {
+    struct buf ids;   /* of the connections */
+    size_t at;        /* where the first one begins */
+    struct list link; /* in broker_put_off.heavy */
+};
+
 /* The part of a tenant that belongs to one loop. Other threads only read the metrics. */
 struct broker_tenant_loop {
     struct broker_settings *settings;
     struct telemetry_metrics metrics;
     struct gate_group group[BROKER_GATE_COUNT];
+    struct broker_input_queue heavy_input;
     struct broker_tenant_targets { /* its part of the route cache (route/target.c) */
         struct list entries;       /* the oldest first */
         uint64_t bytes;

@@ -56,12 +56,14 @@ def client_on_socket(s, version=5):
     return c
 
 
-def small_buffer_client(port):
+def small_buffer_client(port, has_small_segments=False):
     """A connection with a small receive buffer, so that the broker notices soon if the client does not read."""
     c = Client.__new__(Client)
     c.version, c.buf, c.pid, c.acks, c.inbox = 4, b"", 0, True, []
     c.s = socket.socket()
     c.s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    if has_small_segments:  # or the kernel takes megabytes into the send buffer of the broker
+        c.s.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1000)
     c.s.settimeout(CLUSTER_TIMEOUT)
     c.s.connect(("127.0.0.1", port))
     return c

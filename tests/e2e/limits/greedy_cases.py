@@ -3,6 +3,7 @@ SPDX-License-Identifier: Apache-2.0"""
 import collections
 import contextlib
 import os
+import select
 import signal
 import socket
 import threading
@@ -14,14 +15,14 @@ from clients import PERSISTENT, assert_delivered, connected_to, small_buffer_cli
 from clusters import pause, wait_three_voters
 from fleets import store_fleet
 from logs import log_of
-from mqtt import PUBACK, PUBLISH, PUBREC, SUBACK, Client, text, varint
+from mqtt import CONNACK, PUBACK, PUBLISH, PUBREC, SUBACK, Client, text, varint
 from names import topic
 from nodes import rss
 from waiting import CLUSTER_TIMEOUT, assert_equal, retry
 from websocket_client import WebSocket, masked, websocket_upgrade
 
 MIB = 1 << 20
-SUBSCRIPTION_IDENTIFIER, SESSION_EXPIRY, RECEIVE_MAXIMUM = 0x0B, 0x11, 0x21
+SUBSCRIPTION_IDENTIFIER, SESSION_EXPIRY, WILL_DELAY, RECEIVE_MAXIMUM = 0x0B, 0x11, 0x18, 0x21
 PING, CLOSE = 9, 8
 
 
@@ -151,6 +152,39 @@ def test_client_that_is_behind_with_its_feed_is_read_while_its_tenant_is_full(w)
     assert machine.message() == ("commands", "stop")
 
 
+def assert_slow_readers_stay_near_the_limit(w, qos, is_clean):
+    """Each of them makes enough progress not to count as stalled."""
+    n, metric = two_tenants(w, "512M", 'maxMemory = "8M";')
+    readers = [small_buffer_client(n.greedy, has_small_segments=True) for _ in range(1000)]
+    for number, reader in enumerate(readers):
+        reader.connect("reader%d" % number, keepalive=0, clean=is_clean)
+        reader.subscribe(("t/%d" % number, qos))
+        reader.s.setblocking(False)
+
+    cameras, peak = [connected_to(n.greedy) for _ in range(500)], 0
+    for _ in range(20):
+        for number, reader in enumerate(readers):
+            with contextlib.suppress(OSError):
+                reader.s.recv(4096)
+            with contextlib.suppress(OSError):  # a camera has as much memory as a reader, and may have to give way too
+                cameras[number // 2].publish("t/%d" % number, os.urandom(20000), qos, wait=False)
+        peak = max(peak, metric("mqtt_session_mem_gauge"))
+        time.sleep(0.3)
+
+    assert 8 * MIB < peak < 64 * MIB, peak // MIB
+    assert_served(n.port)
+
+
+@slow("sends 400 MB")
+def test_slow_readers_stay_near_the_memory_of_their_tenant(w):
+    assert_slow_readers_stay_near_the_limit(w, qos=0, is_clean=True)
+
+
+@slow("stores 400 MB")
+def test_slow_readers_of_stored_messages_stay_near_the_memory_of_their_tenant(w):
+    assert_slow_readers_stay_near_the_limit(w, qos=1, is_clean=False)
+
+
 def test_pictures_on_their_way_to_other_nodes_count(w):
     """The other nodes hang, as behind a narrow link, so no picture leaves the node of the cameras."""
     nodes = w.cluster(3, prepare=lambda n: n.edit("listeners = ( ", 'memory_max = "32M";\nlisteners = ( '))
@@ -196,6 +230,33 @@ def test_small_input_passes_connections_with_much_to_do(w):
 
 def test_one_report_passes_connections_with_much_to_do(w):
     assert_passes_connections_with_much_to_do(w, "report" * 2000)
+
+
+def has_input(c):
+    poll = select.poll()
+    poll.register(c.s, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+@slow("must look before the node has read five million messages")
+def test_uploads_take_turns_by_tenant(w):
+    n = w.node(config="tenants : { greedy : { }; };\n")
+    n.edit("workers = %d;" % w.args.workers, "workers = 1;")
+    n.greedy = n.add_listener("tcp", 'tenant = "greedy";')
+    n.start()
+    gateway, uploaders = connected_to(n.port), [connected_to(n.greedy) for _ in range(800)]
+
+    pause([n])
+    for c in *uploaders, gateway:
+        c.s.sendall(b"\x30\3\0\1x" * 6000)
+        c.publish("done", "x", 1, wait=False)
+    n.process.send_signal(signal.SIGCONT)
+
+    gateway.expect(PUBACK, CLUSTER_TIMEOUT)
+    pause([n])
+    finished_count = sum(map(has_input, uploaders))
+    n.process.send_signal(signal.SIGCONT)
+    assert finished_count < len(uploaders) // 2, finished_count
 
 
 @slow("delivers five million messages")
@@ -591,4 +652,25 @@ def test_large_wills_that_are_due_together_arrive_once(w):
     n.process.send_signal(signal.SIGCONT)
 
     assert sorted(int(watcher.message()[1].split()[0]) for _ in range(count)) == list(range(count))
+    watcher.nothing()
+
+
+def test_clean_starts_set_off_each_large_will_once(w):
+    """The wills wait in the store, and one log entry has time for only a few of them."""
+    n, _ = metrics_node(w, "")
+    t, count = topic("presence"), 200
+    watcher = connected_to(n.port)
+    watcher.subscribe((t, 1))
+    for number in range(count):
+        will = (t, "%d %s" % (number, "x" * 60000), 1, False, [(WILL_DELAY, 3600)])
+        connected_to(n.port, 5, cid="device%d" % number, will=will, **PERSISTENT).drop()
+    successors = [Client(n.port, 5) for _ in range(count)]
+
+    pause([n])
+    for number, c in enumerate(successors):
+        c.connect("device%d" % number, ok=False, p=[(SESSION_EXPIRY, number % 2)])  # with and without a stored session
+    n.process.send_signal(signal.SIGCONT)
+
+    assert sorted(int(watcher.message()[1].split()[0]) for _ in range(count)) == list(range(count))
+    assert [c.expect(CONNACK).reason for c in successors] == [0] * count
     watcher.nothing()

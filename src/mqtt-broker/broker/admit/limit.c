@@ -341,7 +341,7 @@ void broker_limit_end_transfer(struct broker_tenant *t)
 void broker_limit_note_answers(struct broker_conn *c, size_t unread_before)
 {
     size_t unread = net_stream_out_len(c->stream);
-    size_t deliveries_max = c->listener->out_bytes_max >> (2 * c->loop->pressure);
+    size_t deliveries_max = broker_shortage_out_bytes_max(c);
     if (likely(unread <= deliveries_max)) {
         c->admit.answer_bytes = 0;
         return;

@@ -21,9 +21,9 @@ static uint64_t memory_of(const struct broker_conn *c)
     uint64_t bytes = session_budget_share(c->session) + net_stream_memory(c->stream) +
                      ((uint64_t)c->admit.kept_kib << 10);
 
-    /* A stored message may be larger than the budget, and would come again with the next connection.
+    /* A large stored message may exceed the budget, and would come again with the next connection.
      * deliver/output.c ends a client that does not read it. */
-    if (!session_is_persistent(c->session))
+    if (!session_is_persistent(c->session) || !c->has_large_output)
         bytes += net_stream_blob_share(c->stream);
     return bytes;
 }

@@ -19,6 +19,18 @@ static inline enum broker_pressure broker_shortage_pressure(const struct budget 
     return used < 14 * sixteenth ? BROKER_PRESSURE_SHED : BROKER_PRESSURE_FULL;
 }
 
+/* The unsent bytes at which deliveries to c stop. A thousand slow readers fill the memory of their tenant
+ * long before that of the process. All loops write to its budget, so it is read only if it has a limit. */
+static inline size_t broker_shortage_out_bytes_max(const struct broker_conn *c)
+{
+    enum broker_pressure pressure = c->loop->pressure;
+    if (unlikely(c->tenant->limits.memory_max != 0)) {
+        enum broker_pressure own = broker_shortage_pressure(&c->tenant->memory);
+        pressure = own > pressure ? own : pressure;
+    }
+    return c->listener->out_bytes_max >> (2 * pressure);
+}
+
 /* Tells whether another tenant causes the shortage of the process. */
 static inline bool broker_shortage_spares(const struct broker *b, const struct broker_tenant *t)
 {

@@ -4,11 +4,13 @@
  * connection gets a *slice* of some milliseconds, and is then *put off* until a later turn. In a turn that
  * is long already, it is put off before its first packet. Those that have brought little input and have
  * had no slice continue first, so an ordinary client does not wait behind all that have too much to do.
+ * The others take turns by tenant, so the picture of a camera waits for no uploads of another tenant.
  *
  * Memory: a connection is not read while its client does not read the answers, or while there is no memory
  * for the rest of its large packet.
  *
- * 1. An open connection with is_put_off is in one of the two queues, and this file has paused its stream.
+ * 1. An open connection with is_put_off is in one queue, and this file has paused its stream.
+ * 2. The queue of a tenant is in put_off.heavy exactly while it has entries.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/client/input_priv.h"
@@ -33,13 +35,32 @@
 
 /* ---- time ---- */
 
-static void put_off(struct broker_conn *c, struct buf *queue)
+static void put_off(struct broker_conn *c, bool is_heavy)
 {
     struct broker_loop *l = c->loop;
+    struct broker_input_queue *q = &l->client.put_off.light;
+    if (is_heavy) {
+        q = &c->tenant->loop[l->index].heavy_input;
+        if (q->ids.n == 0)
+            list_push_back(&l->client.put_off.heavy, &q->link);
+    }
+
     c->client.is_put_off = true;
     net_stream_pause(c->stream);
-    buf_put(queue, &c->conn_id, sizeof c->conn_id);
+    buf_put(&q->ids, &c->conn_id, sizeof c->conn_id);
     net_timer_set_by(l->net, &l->client.put_off.timer, broker_loop_now(l) + 1);
+}
+
+static uint64_t queue_pop(struct broker_input_queue *q)
+{
+    uint64_t conn_id;
+    memcpy(&conn_id, q->ids.p + q->at, sizeof conn_id);
+    q->at += sizeof conn_id;
+    if (2 * q->at >= q->ids.n) {
+        buf_drop(&q->ids, q->at);
+        q->at = 0;
+    }
+    return conn_id;
 }
 
 static bool is_light(struct str input)
@@ -58,28 +79,46 @@ static bool is_light(struct str input)
 
 void broker_input_yield(struct broker_conn *c)
 {
-    put_off(c, &c->loop->client.put_off.heavy);
+    put_off(c, /*is_heavy=*/true);
 }
 
-/* Gives slices to the connections of the queue until the turn has lasted `until`, and to one at least. */
-static void continue_queue(struct broker_loop *l, struct buf *queue, usec_t until)
+static void give_slice(struct broker_loop *l, uint64_t conn_id)
 {
-    size_t at = 0;
-    for (size_t end = queue->n; at < end && (at == 0 || net_loop_turn_usec(l->net) < until);) {
-        uint64_t conn_id;
-        memcpy(&conn_id, queue->p + at, sizeof conn_id);
-        at += sizeof conn_id;
+    struct broker_conn *c = broker_conn_find(l, conn_id);
+    if (!c || !c->is_open)
+        return;
+    c->client.is_put_off = false;
+    net_stream_resume(c->stream);
+    net_stream_read_now(c->stream);
+}
 
-        struct broker_conn *c = broker_conn_find(l, conn_id);
-        if (!c || !c->is_open)
-            continue;
-        c->client.is_put_off = false;
-        net_stream_resume(c->stream);
-        net_stream_read_now(c->stream);
+/* These two give slices until the turn has lasted `until`, and one at least. */
+static void continue_light(struct broker_loop *l, usec_t until)
+{
+    struct broker_input_queue *q = &l->client.put_off.light;
+    while (q->ids.n > 0) {
+        give_slice(l, queue_pop(q));
+        if (net_loop_turn_usec(l->net) >= until)
+            return;
     }
+}
 
-    if (at > 0)
-        buf_drop(queue, at);
+static void continue_heavy(struct broker_loop *l, usec_t until)
+{
+    struct list *tenants = &l->client.put_off.heavy;
+    while (!list_empty(tenants)) {
+        struct broker_input_queue *q =
+            container_of(list_pop_front(tenants), struct broker_input_queue, link);
+        uint64_t conn_id = queue_pop(q);
+        if (q->ids.n > 0)
+            list_push_back(tenants, &q->link);
+        else
+            buf_deinit(&q->ids);
+
+        give_slice(l, conn_id);
+        if (net_loop_turn_usec(l->net) >= until)
+            return;
+    }
 }
 
 static void on_timer(void *arg, usec_t now)
@@ -89,13 +128,13 @@ static void on_timer(void *arg, usec_t now)
     usec_t began = net_loop_turn_usec(l->net);
 
     l->is_giving_turns = true;
-    continue_queue(l, &waiting->light, net_loop_slice_end(l->net));
-    continue_queue(l, &waiting->heavy, began + BROKER_INPUT_SLICE_USEC);
+    continue_light(l, net_loop_slice_end(l->net));
+    continue_heavy(l, began + BROKER_INPUT_SLICE_USEC);
     l->is_giving_turns = false;
 
     if (l->taken_over.n > 0)
         net_loop_defer(l->net, &l->tick);
-    if (waiting->light.n + waiting->heavy.n > 0)
+    if (waiting->light.ids.n > 0 || !list_empty(&waiting->heavy))
         net_timer_set(l->net, &waiting->timer, now + 1);
 }
 
@@ -135,12 +174,12 @@ bool broker_input_must_pause(struct broker_conn *c, struct str input, usec_t beg
      * they get only one slice of each turn together. */
     struct broker_put_off *waiting = &l->client.put_off;
     bool is_late = began >= NET_LOOP_LONG_TURN_USEC;
-    if (likely(!is_late && waiting->heavy.n == 0) || l->is_giving_turns)
+    if (likely(!is_late && list_empty(&waiting->heavy)) || l->is_giving_turns)
         return false;
 
     bool is_heavy = !is_light(input);
     if (is_late || is_heavy)
-        put_off(c, is_heavy ? &waiting->heavy : &waiting->light);
+        put_off(c, is_heavy);
     return is_late || is_heavy;
 }
 
@@ -163,12 +202,14 @@ void broker_input_end_packet(struct broker_conn *c)
 
 void broker_input_init(struct broker_loop *l)
 {
+    list_init(&l->client.put_off.heavy);
     net_timer_init(&l->client.put_off.timer, on_timer, l);
 }
 
 void broker_input_deinit(struct broker_loop *l)
 {
     net_timer_del(l->net, &l->client.put_off.timer);
-    buf_deinit(&l->client.put_off.light);
-    buf_deinit(&l->client.put_off.heavy);
+    buf_deinit(&l->client.put_off.light.ids);
+    list_pop_each (q, &l->client.put_off.heavy, struct broker_input_queue, link)
+        buf_deinit(&q->ids);
 }

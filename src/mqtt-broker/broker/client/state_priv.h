@@ -37,8 +37,9 @@ struct broker_client_conn {
 struct broker_client_loop {
     struct session_out out[BROKER_STEP_DEPTH]; /* one for each nested step */
     unsigned depth;                            /* the number of nested steps */
-    struct broker_put_off { /* the conn_id of connections that continue in a later turn (input.c) */
-        struct buf light, heavy;
+    struct broker_put_off {
+        struct broker_input_queue light;
+        struct list heavy; /* the queues of the tenants */
         struct net_timer timer;
     } put_off;
     uint64_t unfinished_filter_bytes; /* these three: subscribe.c */

@@ -45,6 +45,7 @@ struct broker_conn {
     bool is_slowed;             /* in loop->slow: reading is paused */
     bool is_dirty;              /* in loop->dirty */
     bool has_joined_tenant : 1; /* authenticated, and in connection_count of its tenant */
+    bool has_large_output : 1;  /* it may contain a large stored message */
     bool is_tenant_known : 1;   /* the login has named `tenant`, even if it is refused */
     bool is_reading_ahead;      /* a PUBLISH waits, but reading is not paused */
     uint8_t state;              /* enum broker_conn_state */

@@ -304,7 +304,8 @@ static void fetch_done(void *arg, const struct stores_fetched *r)
         if (r->count > 0) /* their pushes may be lost, and the session may not take them all now */
             reader->known_seq = usec_max(reader->known_seq, r->delivery[r->count - 1].seq + 1);
         reader->ahead_index = (uint32_t)deliver_fetched(c, r, 0);
-        if (c->is_open && reader->ahead_index < r->count)
+        bool may_keep = reader->ahead_index == 0 || budget_has_spare(&c->tenant->memory, 0);
+        if (c->is_open && reader->ahead_index < r->count && may_keep)
             stores_fetched_keep(r, &reader->ahead);
         /* the inbox no longer has messages below this number */
         if (r->count == 0 && reader->next_seq < reader->fetch_known_seq)
@@ -361,6 +362,18 @@ static void fetch_begin(struct broker_conn *c, uint32_t count)
                                      count, fetch_done, c);
 }
 
+/* What a tenant with little memory left cannot send at once, it has to read again. */
+static uint32_t fetch_count_of(const struct broker_conn *c, uint32_t sendable)
+{
+    const struct budget *memory = &c->tenant->memory;
+    if (broker_shortage_pressure(memory) == BROKER_PRESSURE_FULL)
+        return 1;
+    if (!budget_has_spare(memory, 0) || !stores_may_read_ahead(c->loop->stores))
+        return sendable;
+    return sendable +
+           READ_AHEAD_WINDOWS * (sendable + (uint32_t)session_inflight_count(c->session));
+}
+
 /* Delivers messages of QoS 1 and 2 that were read ahead, and fetches further ones. */
 static void continue_queue(struct broker_conn *c)
 {
@@ -378,9 +391,7 @@ static void continue_queue(struct broker_conn *c)
     uint32_t count = c->is_open && reader->next_seq < reader->known_seq ? send_capacity(c) : 0;
     if (count == 0 || reader->ahead != NULL || waits_for_service(c, /*is_qos0=*/false))
         return;
-    if (stores_may_read_ahead(c->loop->stores))
-        count += READ_AHEAD_WINDOWS * (count + (uint32_t)session_inflight_count(c->session));
-    fetch_begin(c, count);
+    fetch_begin(c, fetch_count_of(c, count));
 }
 
 bool broker_inbox_reader_look(struct broker_conn *c)

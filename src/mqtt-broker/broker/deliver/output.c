@@ -49,9 +49,8 @@ size_t broker_output_release(void *arg, unsigned loop)
     struct broker *b = arg;
     size_t sum = 0;
     list_each_item (c, &b->loop[loop].conns, struct broker_conn, link) {
-        size_t bytes =
-            c->deliver.large_output.is_present && c->stream ? net_stream_out_len(c->stream) : 0;
-        c->deliver.large_output.is_present = bytes > 0;
+        size_t bytes = c->has_large_output && c->stream ? net_stream_out_len(c->stream) : 0;
+        c->has_large_output = bytes > 0;
         sum += bytes;
         if (bytes == 0 || !c->is_open || !has_stopped_reading(c))
             continue;

@@ -3,6 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "broker/admit/shortage_priv.h"
 #include "broker/core/conn_priv.h"
 
 void broker_output_begin_turn(struct broker_loop *l, struct session_out *out);
@@ -13,7 +14,7 @@ static inline void broker_output_set_limits(struct broker_conn *c, struct sessio
     struct broker_loop *l = c->loop;
     if (unlikely(out->now != broker_loop_now(l)))
         broker_output_begin_turn(l, out);
-    out->bytes_max = c->listener->out_bytes_max >> (2 * l->pressure);
+    out->bytes_max = broker_shortage_out_bytes_max(c);
     out->qos0_bytes_max = l->deliver.qos0_bytes_max;
 }
 
@@ -38,7 +39,7 @@ struct session_out *broker_output_prepare(struct broker_conn *c);
 static inline void broker_output_note_stored(struct broker_conn *c, const struct codec_msg *msg)
 {
     if (unlikely(codec_msg_cost(msg) > STORES_LARGE_MESSAGE_BYTES))
-        c->deliver.large_output.is_present = true;
+        c->has_large_output = true;
 }
 
 /* stores_host.payloads; arg is the broker. */

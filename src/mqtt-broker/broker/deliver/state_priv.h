@@ -44,7 +44,6 @@ struct broker_deliver_conn {
     usec_t awaited_at;   /* when a publisher last waited for this subscriber, or had no need to */
     uint32_t member_changes;          /* counts SUBSCRIBE and UNSUBSCRIBE of shared subscriptions */
     struct {                          /* output.c */
-        bool is_present;              /* the output may contain a large stored message */
         uint32_t position, since_sec; /* the client has read so far, and no further since then */
     } large_output;
 };
