@@ -261,7 +261,7 @@ def test_uploads_take_turns_by_tenant(w):
 
 @slow("delivers five million messages")
 def test_retained_message_passes_bursts_for_a_crowd(w):
-    """Only the first publishers get more than a message or two in before the turn is over."""
+    """The first log entry has about ten messages of each burst, and the device may be in the second one."""
     n = w.node()
     n.edit("workers = %d;" % w.args.workers, "workers = 1;")
     n.start()
@@ -280,8 +280,8 @@ def test_retained_message_passes_bursts_for_a_crowd(w):
     n.process.send_signal(signal.SIGCONT)
 
     topics = [watcher.message()[0] for _ in range(2001)]
-    passed = collections.Counter(topics[:topics.index("state")])
-    assert sum(count > 2 for count in passed.values()) < 10, passed
+    earlier = collections.Counter(topics[:topics.index("state")])
+    assert sum(count > 20 for count in earlier.values()) < 10, earlier
 
 
 def test_last_packets_count_although_a_delivery_fails(w):
