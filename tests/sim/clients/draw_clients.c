@@ -91,7 +91,7 @@ static struct habits habits_draw(struct drawing *d)
     h.large = DRAW_ONE_OF(d, uint32_t, 0, 0, 5, 30);
     h.expiring = DRAW_ONE_OF(d, uint32_t, 0, 0, 0, 20);
     h.options = DRAW_ONE_OF(d, uint32_t, 0, 20, 50);
-    h.clean_starts = DRAW_ONE_OF(d, uint32_t, 0, 10, 50);
+    h.clean_starts = DRAW_ONE_OF(d, uint32_t, 0, 10, 50, 90);
     h.vanishing = d->world->is_patient ? 0 : DRAW_ONE_OF(d, uint32_t, 0, 0, 50);
     h.dawdling = DRAW_ONE_OF(d, uint32_t, 0, 20, 60);
     h.settled = DRAW_ONE_OF(d, uint32_t, 0, 0, 90);
@@ -183,6 +183,9 @@ static void connect_draw(struct drawing *d, const struct habits *h, struct actio
 static void step_draw(struct drawing *d, const struct habits *h, struct action *a)
 {
     uint32_t roll = draw_below(d, 100);
+    if (roll < 64 && draw_percent(d, d->world->silent))
+        roll = 76 + draw_below(d, 23);
+
     if (draw_percent(d, d->world->moving)) {
         connect_draw(d, h, a);
     } else if (roll < 64) {
@@ -239,10 +242,8 @@ static void echo_draw(struct drawing *d, struct habits *h, const struct action *
 }
 
 /* One client does a few things in quick succession. */
-static void episode_draw(struct drawing *d, struct habits *h)
+static void episode_draw(struct drawing *d, struct habits *h, uint32_t client, usec_t at)
 {
-    uint32_t client = draw_below(d, h->actor_count);
-    usec_t at = draw_moment(d);
     usec_t gap_max = DRAW_ONE_OF(d, usec_t, 1, 1, 5 * USEC_MSEC, 200 * USEC_MSEC, USEC_SEC);
     if (draw_percent(d, h->dawdling)) {
         struct action a = action_begin(d, h, client, at);
@@ -269,10 +270,10 @@ static void episode_draw(struct drawing *d, struct habits *h)
 }
 
 /* An episode comes again and again, so that it meets each phase of a fault, and the episodes of others. */
-static void routine_draw(struct drawing *d, struct habits *h)
+static void routine_draw(struct drawing *d, struct habits *h, uint32_t client)
 {
     size_t first = d->scenario->count;
-    episode_draw(d, h);
+    episode_draw(d, h, client, draw_moment(d));
     size_t end = d->scenario->count;
 
     uint64_t count = draw_scale(d, 8, REPETITIONS_MAX);
@@ -289,6 +290,23 @@ static void routine_draw(struct drawing *d, struct habits *h)
                 action_add(d, h, a);
         }
         shift += rng_between(&d->rng, period / 2, period * 3 / 2);
+    }
+}
+
+/* What a client has begun during a fault meets what it does while the node catches up. */
+static void straddlers_draw(struct drawing *d, struct habits *h, struct action fault)
+{
+    if (fault.kind == ACTION_LEAP)
+        return;
+
+    d->failing_node = fault.node;
+    for (uint32_t client = 0; client < d->scenario->settings.client_count; client++) {
+        if (!draw_percent(d, d->world->straddling))
+            continue;
+        usec_t end = fault.at + fault.duration;
+        episode_draw(d, h, client, fault.at + rng_below(&d->rng, fault.duration));
+        episode_draw(d, h, client, end + draw_scale(d, 500, 128 * USEC_MSEC));
+        d->length = usec_max(d->length, end);
     }
 }
 
@@ -339,12 +357,22 @@ void draw_client_actions(struct drawing *d)
     for (uint32_t client = 0; client < client_count && d->round == 0; client++)
         opening_draw(d, &h, client);
     for (uint32_t left = draw_below(d, 3); left > 0; left--)
-        sensor_draw(d, &h);
-    for (uint64_t left = draw_scale(d, 4, 63); left > 0; left--)
-        episode_draw(d, &h);
-    for (uint32_t left = draw_below(d, 5); left > 0; left--)
-        routine_draw(d, &h);
-    for (uint32_t left = DRAW_ONE_OF(d, uint32_t, 0, 1, 3); left > 0; left--)
+        if (!draw_percent(d, d->world->silent))
+            sensor_draw(d, &h);
+    for (uint64_t left = draw_scale(d, 4, 63); left > 0; left--) {
+        uint32_t client = draw_below(d, h.actor_count);
+        episode_draw(d, &h, client, draw_moment(d));
+    }
+    for (size_t i = 0, end = d->scenario->count; i < end; i++)
+        if (action_is_fault(&d->scenario->action[i]) && d->scenario->action[i].round == d->round)
+            straddlers_draw(d, &h, d->scenario->action[i]);
+
+    /* Most of the cost of a world is its idle time, so twelve busy clients meet a race nearly twelve times as soon. */
+    bool is_bustling = draw_percent(d, d->world->bustling);
+    for (uint32_t left = is_bustling ? client_count : draw_below(d, 5); left > 0; left--)
+        routine_draw(d, &h, is_bustling ? left - 1 : draw_below(d, h.actor_count));
+    uint32_t greeter_count = DRAW_ONE_OF(d, uint32_t, 0, 1, 3);
+    for (uint32_t left = d->world->silent > 0 ? 4 : greeter_count; left > 0; left--)
         greeter_draw(d, &h);
 
     /* Only a client that returns shows what its session has kept. */

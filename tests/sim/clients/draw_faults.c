@@ -62,9 +62,10 @@ static void hiccups_draw(struct drawing *d)
     a.node = a.peer = draw_below(d, d->scenario->settings.node_count);
     a.kind =
         DRAW_ONE_OF(d, enum action_kind, ACTION_PAUSE, ACTION_PAUSE, ACTION_ISOLATE, ACTION_DEAF);
+    usec_t duration_max = DRAW_ONE_OF(d, usec_t, 3 * USEC_SEC, 12 * USEC_SEC);
     d->hot_count = 0;
     for (uint32_t left = 3 + draw_below(d, 6); left > 0; left--) {
-        a.duration = draw_scale(d, 600 * USEC_MSEC, 3 * USEC_SEC);
+        a.duration = draw_scale(d, duration_max / 5, duration_max);
         fault_add(d, a);
         draw_mark_hot(d, a.at + rng_below(&d->rng, a.duration));
         draw_mark_hot(d, a.at + a.duration);

@@ -50,6 +50,8 @@ void settings_format(const struct settings *s, struct buf *out)
                (double)s->client_delay / 1e3);
     buf_printf(out, ", syncs of %.1f ms, batch_delay_ms %u, sockets of %u bytes",
                (double)s->sync_usec / 1e3, s->batch_delay_ms, s->socket_bytes);
+    if (s->jitter_usec > 0)
+        buf_printf(out, ", jitter of %.0f ms", (double)s->jitter_usec / 1e3);
     if (s->tiny_percent > 0)
         buf_printf(out, ", %u %% of the tables tiny", s->tiny_percent);
     if (s->preemption_ppm > 0)

@@ -41,6 +41,7 @@ struct settings {
     const char *world;
     uint32_t node_count, loop_count, client_count;
     usec_t node_delay, client_delay, sync_usec;
+    usec_t jitter_usec; /* between the nodes */
     uint32_t socket_bytes, preemption_ppm, batch_delay_ms;
     uint32_t queue_limit;  /* SessionInboxSize */
     uint32_t tiny_percent; /* of the internal tables, pages and batches */

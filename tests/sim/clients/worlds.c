@@ -22,10 +22,17 @@ const struct world worlds[] = {
      .faults = FAULTS_ONE_NODE, .retained = 70, .leaving = 30, .moving = 55, .impatient = 30},
     {"hiccups", "hasty devices, and a node that is often gone for a moment", .weight = 4,
      .faults = FAULTS_HICCUPS, .retained = 40, .leaving = 60, .moving = 35, .impatient = 70},
+    {"commuters", "all devices come and go, while a node is often gone for a moment", .weight = 2,
+     .faults = FAULTS_HICCUPS, .retained = 60, .leaving = 55, .moving = 70, .impatient = 10,
+     .straddling = 70},
+    {"restarts", "devices restart and stay, and no node fails", .weight = 2, .retained = 10,
+     .leaving = 3, .moving = 30},
+    {"browsers", "clients mostly subscribe and unsubscribe, and the network loses packets",
+     .weight = 2, .faults = FAULTS_PACKETS, .bustling = 70, .retained = 30, .silent = 95, .leaving = 2, .moving = 3, .straddling = 25},
     {"rough", "devices move, and the network loses packets", .weight = 5, .faults = FAULTS_PACKETS,
-     .retained = 55, .leaving = 10, .moving = 35, .impatient = 30},
+     .retained = 55, .leaving = 10, .moving = 35, .impatient = 30, .straddling = 20},
     {"rough-workers", "groups and a queue in that network", .weight = 2, .faults = FAULTS_PACKETS,
-     .retained = 10, .leaving = 10, .moving = 10, .members = 85, .impatient = 30},
+     .retained = 10, .leaving = 10, .moving = 10, .members = 85, .impatient = 30, .bustling = 50},
     {"sickbay", "a node or a link stays half broken", .weight = 3, .faults = FAULTS_LASTING,
      .retained = 15, .leaving = 30, .moving = 20, .members = 10, .impatient = 30},
     {"steady", "patient clients, as scripts/torture has them", .weight = 1,
@@ -98,6 +105,7 @@ static void cluster_draw(struct drawing *d, struct settings *s)
     s->has_wrong_clocks = draw_percent(d, 40);
     s->has_few_indexes = s->node_count > 3 && draw_percent(d, 50);
     s->is_left = draw_percent(d, 20);
+    s->jitter_usec = DRAW_ONE_OF(d, usec_t, 0, 4 * USEC_MSEC, 40 * USEC_MSEC);
 }
 
 static void actions_draw(struct drawing *d)

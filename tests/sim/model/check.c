@@ -34,7 +34,7 @@ void model_report(struct model *m, usec_t at, const char *kind, const char *form
     struct check_result *r = m->result;
     size_t i = 0;
 
-    if (is_after_abandoned_connect(&m->focus, at))
+    if (is_after_abandoned_connect(&m->focus, at) && !strstr(kind, "closed after a hang"))
         kind = "after an abandoned CONNECT";
     while (i < r->finding_count && strcmp(r->finding[i].kind, kind) != 0)
         i++;

@@ -68,6 +68,8 @@ static void check_reason(struct model *m, const struct connection *c)
     const char *kind = c->session ? "disconnected: by an older connection" : "refused: for good";
     if (c->session && follows_abandoned_connect(m, c))
         kind = "after an abandoned CONNECT";
+    if (c->session && may_be_throttled(c) && c->previous->accepted_at == USEC_NEVER)
+        kind = "disconnected: by its throttled CONNECT";
     if (c->code == SESSION_TAKEN_OVER || (c->code != 0 && !c->session))
         model_report(m, c->ended_at, kind, "node %u ends connection %u of %s with code 0x%02X",
                      c->connect->node, c->connect->connection, c->client->name, c->code);

@@ -280,6 +280,9 @@ static void check_lanes(struct model *m, const struct group *g)
                 kind = "order: group, QoS 2 passes a returned job";
             if (is_too_large_for_a_member(g, early))
                 kind = "order: group, too large for a member";
+
+            /* An abandoned CONNECT would have ended the connection of the member that is passed. */
+            m->focus.group = d->connection->accepted_at <= early->effect.from ? NULL : g;
             model_report(m, d->line->at, kind, "%s gets message %u of %s after %s got %u",
                          d->line->client, early->line->message, g->name, before->line->client,
                          late->line->message);

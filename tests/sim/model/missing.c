@@ -170,6 +170,10 @@ static void check_due(struct model *m, const struct message *msg, const struct s
                     dropped_count(s->client, "queue_limit", /*is_qos0=*/true) > 0))
         return;
 
+    /* An abandoned CONNECT that had ended the session would also have ended this connection. */
+    bool has_stayed = connection_at(s->client, deadline) == sub->connection;
+    m->focus.client = has_stayed && is_persistent(sub->connection) ? NULL : s->client;
+
     if (m->queue_limit != 0 && !is_last_word(msg)) {
         tally->first_missing = tally->missing_count++ == 0 ? msg : tally->first_missing;
     } else if (drained == USEC_NEVER && msg->answered_at != USEC_NEVER) {

@@ -74,6 +74,7 @@ static void path_derive(uint32_t from, uint32_t to)
     if (is_for_clients || from == to)
         return;
 
+    path->jitter = play.settings->jitter_usec;
     list_each_item (f, &actives, struct active, link)
         if (is_on_path(f->action, from, to))
             path_impair(path, f->action);

@@ -1,5 +1,6 @@
 /* When all clients have left, a node keeps nothing of them. No client can see that, so this is the one
  * check that looks into the node.  SPDX-License-Identifier: Apache-2.0 */
+#include "base/mem.h"
 #include "broker/core/loop_priv.h"
 #include "directory/directory_priv.h"
 #include "dist/index.h"
@@ -9,10 +10,20 @@
 #include "sim/mqtt/simulation.h"
 #include "stores/core/stores_priv.h"
 
+#define LOOK_AGAIN_USEC (700 * USEC_MSEC)
+
+/* The first thing that a look has found. */
+static struct {
+    const char *what;
+    uint64_t count;
+} found;
+
 static void expect_none(const char *what, uint64_t count)
 {
-    if (count > 0)
-        play_fail("left over: %s\n%llu of them", what, (unsigned long long)count);
+    if (count > 0 && !found.what) {
+        found.what = what;
+        found.count = count;
+    }
 }
 
 /* A range remembers a cleared retained topic for a minute, and the nodes retain their own figures. */
@@ -50,8 +61,9 @@ static void loop_check(const struct broker_loop *l)
                 l->stores->directory->entry.count + l->stores->directory->claim.count);
 }
 
-void leftovers_check(struct node *n)
+static void look(struct node *n)
 {
+    found.what = NULL;
     uint64_t cached_bytes = 0; /* idle topics leave the cache of routes only after a minute */
     for (unsigned i = 0; i < n->loop_count; i++) {
         loop_check(&n->broker->loop[i]);
@@ -68,4 +80,24 @@ void leftovers_check(struct node *n)
     for (unsigned i = 0; i < n->loop_count; i++)
         list_each_item (r, &n->kv->loop[i].replicas, struct kv_replica, link)
             rows_check(n->stores, r);
+}
+
+static void on_second_look(void *arg, usec_t now)
+{
+    (void)now;
+    look(arg);
+    if (found.what)
+        play_fail("left over: %s\n%llu of them", found.what, (unsigned long long)found.count);
+}
+
+/* The figures that a node publishes about itself may be on their way at the first look. */
+void leftovers_check(struct node *n)
+{
+    look(n);
+    if (!found.what)
+        return;
+
+    struct net_timer *timer = mem_new(sizeof *timer);
+    net_timer_init(timer, on_second_look, n);
+    net_timer_set(node_loop(n), timer, net_loop_now(node_loop(n)) + LOOK_AGAIN_USEC);
 }

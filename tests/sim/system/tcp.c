@@ -13,6 +13,7 @@
 #define OPEN_TIMEOUT_USEC (127 * USEC_SEC)
 #define UNACKED_BYTES_MAX ((uint64_t)10 * SYS_SEGMENT_BYTES) /* the first window of congestion */
 #define SPLIT_ONE_IN 16                                      /* such a write arrives in two parts */
+#define JITTER_ONE_IN 6
 #define FIRST_PORT 30000u
 
 enum segment_kind { SEGMENT_OPEN, SEGMENT_ACCEPT, SEGMENT_DATA, SEGMENT_END, SEGMENT_RESET };
@@ -41,8 +42,11 @@ static struct segment *first_segment(struct sys_socket *s)
 
 static void segment_add(struct sys_socket *s, enum segment_kind kind, const void *bytes, size_t n)
 {
-    usec_t delay = sys_path(s->host, s->peer_host)->delay;
+    const struct sys_path *path = sys_path(s->host, s->peer_host);
+    usec_t delay = path->delay;
     delay += delay * s->delay_permille / 1000 + rng_below(&s->rng, delay / 4 + 1);
+    if (path->jitter > 0 && rng_below(&s->rng, JITTER_ONE_IN) == 0)
+        delay += rng_below(&s->rng, path->jitter);
 
     struct segment *segment = sys_new(sizeof *segment + n);
     segment->kind = kind;

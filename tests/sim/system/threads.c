@@ -222,9 +222,12 @@ void sys_preempt_until(bool (*is_done)(const void *arg), const void *arg)
         return;
 
     usec_t until = sys_now() + LONG_PREEMPTION_USEC;
-    current->process->eager_until = until + 4 * USEC_SEC;
     while (sys_now() < until && !is_done(arg))
         sys_sleep(USEC_MSEC);
+
+    /* This may be the thread that has to do the awaited work. */
+    if (!is_done(arg))
+        current->process->eager_until = until + 4 * USEC_SEC;
 }
 
 /* ---- the C library ---- */
