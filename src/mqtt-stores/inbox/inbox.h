@@ -252,8 +252,8 @@ void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct st
 /* The tenant of a message, as the nodes have recently measured it. Needs format 7. */
 struct inbox_tenant_share {
     bool is_enforced;
-    bool may_overdraw;                /* the disks have room for a small tenant beyond the budget */
-    bool is_overdrawn;                /* its connected clients may no longer pass a used budget */
+    bool may_overdraw; /* the disks have room for a small tenant beyond the budget */
+    bool is_overdrawn; /* its connected clients pass a used budget only with tiny queues */
     uint64_t disk_bytes, group_bytes; /* as in struct inbox_footprint, over all ranges of a node */
     uint64_t disk_bytes_max;          /* 0: no limit */
     /* of inbox_footprint.name_bytes in one range; 0: no limit. At 1, no range has room. */

@@ -704,7 +704,7 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
     (void)inbox_live_wake(s);
     struct inbox_need need = need_of(insert);
     if (inbox_room_needs_overdraft(m, s, &need))
-        inbox_queue_set_overdrawn(m, s);
+        inbox_queue_set_overdrawn(m, s, insert->size);
 
     uint8_t outcome = is_group      ? store_for_group(insert, s, r)
                       : r->qos == 0 ? store_qos0(insert, s, r)

@@ -6,6 +6,11 @@
 
 #include "stores/stores.h"
 
+/* What the clients of a tenant may leave unacknowledged beyond a used disk budget. One client can take a few
+ * messages into one session after the other. This fits into the reserve of a disk, and is more than a fleet
+ * usually has in flight. */
+#define STORES_OVERDRAFT_BYTES_MAX (128u << 20)
+
 /* Each number is that of the live node on which the tenant has most. */
 struct stores_footprint {
     uint64_t disk_bytes, group_bytes; /* as in struct inbox_footprint */

@@ -336,11 +336,11 @@ def test_repeated_subscribe_keeps_no_old_replays(w):
                 assert c.subscribe(*[(f, 1) for f in half]) == [1] * 50
 
 
-def test_pages_of_large_retained_messages_count(w):
-    n, _ = metrics_node(w, 'memory_max = "64M";\n')
-    camera, topics = connected_to(n.port), ["picture/%d" % number for number in range(12)]
+def assert_pages_stay_small(w, memory_max, size):
+    n, _ = metrics_node(w, 'memory_max = "%s";\n' % memory_max)
+    camera, topics = connected_to(n.port), ["picture/%d" % number for number in range(1200000 // size)]
     for t in topics:
-        camera.publish(t, os.urandom(100000), 1, retain=True)
+        camera.publish(t, os.urandom(size), 1, retain=True)
     viewers = [connected_to(n.port) for _ in range(400)]
 
     with growth_below(w, n, 150):
@@ -351,6 +351,14 @@ def test_pages_of_large_retained_messages_count(w):
 
         viewers[-1].expect(SUBACK)
         assert sorted(viewers[-1].expect(PUBLISH).topic for _ in topics) == sorted(topics)
+
+
+def test_pages_of_large_retained_messages_count(w):
+    assert_pages_stay_small(w, "64M", 100000)
+
+
+def test_pages_of_large_retained_messages_leave_a_large_budget_free(w):
+    assert_pages_stay_small(w, "4G", 30000)
 
 
 def test_top_lists_few_clients_with_long_identifiers(w):

@@ -1,4 +1,5 @@
 """Tenants that store too much, on disk or in memory.  SPDX-License-Identifier: Apache-2.0"""
+import itertools
 import json
 import os
 import re
@@ -131,24 +132,27 @@ def test_large_messages_for_connected_clients_stop_beyond_the_stored_bytes(w):
     assert publisher.publish("firmware7", "a command", 1) == 0
 
 
+@slow("stores 128 MiB in 2,200 sessions")
 def test_clients_that_acknowledge_nothing_stop_beyond_the_stored_bytes(w):
     """Each has so little in its queue that it may pass the limit."""
     n, = two_tenants(w, of_red='maxStoredBytes = "1M";')
-    publisher, devices = login(n, "red", "x"), []
+    publisher, healthy, numbers = login(n, "red", "x"), join(n, "red", "healthy", "commands"), itertools.count()
 
     def hoard():
-        name = "device%d" % len(devices)
-        devices.append(join(n, "red", name, name))
-        devices[-1].acks = False
-        return publisher.publish(name, "x" * 60000, 1)
-
-    assert [hoard() for _ in range(30)] == [0] * 30
-    retry(lambda: assert_equal(hoard(), QUOTA_EXCEEDED))
-
-    for device in devices:
+        name = "device%d" % next(numbers)
+        device = join(n, "red", name, name)
+        reason = publisher.publish(name, "x" * 60000, 1)
         device.drop()
+        return reason
+
+    assert {hoard() for _ in range(2200)} == {0}
+    assert any(hoard() == QUOTA_EXCEEDED for _ in range(5000))
+    wait_alarm(n, "even connected clients of tenant red get only tiny messages")
+    assert publisher.publish("commands", "a command", 1) == 0
+    assert healthy.message() == ("commands", "a command")
+
     checked_output(ctl(w, n, "--yes", "--tenant", "red", "session", "expire", "0"))
-    retry(lambda: assert_equal(hoard(), 0))
+    retry(lambda: assert_equal(publisher.publish("commands", "x" * 60000, 1), 0))
 
 
 def test_clients_that_acknowledge_continue_far_beyond_a_lowered_limit(w):

@@ -22,14 +22,15 @@ struct world {
     bool is_patient; /* its clients wait for each CONNACK, and end their connections in order */
 
     /* In percent. */
-    uint32_t retained;  /* of the publishes */
-    uint32_t silent;    /* of the publishes and sensors, in place of which a client changes a subscription */
-    uint32_t leaving;   /* of the episodes of a client, which then end with its leaving */
-    uint32_t moving;    /* of the steps of a client, in which it connects again */
-    uint32_t members;   /* of the clients, which are in a shared subscription or read a queue */
-    uint32_t impatient; /* of the clients, which wait at most some seconds for a CONNACK */
-    uint32_t leaps;     /* of the later rounds */
-    uint32_t bustling;  /* of the rounds, in which each client has a routine */
+    uint32_t retained; /* of the publishes */
+    uint32_t
+        silent; /* of the publishes and sensors, in place of which a client changes a subscription */
+    uint32_t leaving;    /* of the episodes of a client, which then end with its leaving */
+    uint32_t moving;     /* of the steps of a client, in which it connects again */
+    uint32_t members;    /* of the clients, which are in a shared subscription or read a queue */
+    uint32_t impatient;  /* of the clients, which wait at most some seconds for a CONNACK */
+    uint32_t leaps;      /* of the later rounds */
+    uint32_t bustling;   /* of the rounds, in which each client has a routine */
     uint32_t straddling; /* of the clients, which act during a fault and again as it ends */
 };
 

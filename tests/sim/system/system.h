@@ -90,8 +90,9 @@ void sys_preempt_until(bool (*is_done)(const void *arg), const void *arg);
 
 /* What happens to the packets from one host to another. */
 struct sys_path {
-    usec_t delay;           /* each connection has between this and twice as much */
-    usec_t jitter;          /* now and then a segment takes up to this much longer, and holds up its connection */
+    usec_t delay; /* each connection has between this and twice as much */
+    usec_t
+        jitter; /* now and then a segment takes up to this much longer, and holds up its connection */
     uint32_t loss_ppm;      /* TCP repeats these packets */
     uint64_t bytes_per_sec; /* 0: no limit */
     size_t packet_max;      /* larger packets are lost; 0: no limit */

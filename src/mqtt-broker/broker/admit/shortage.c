@@ -4,8 +4,7 @@
  * client that has taken memory and keeps it: by not reading, or by not finishing a packet. All others would
  * be slowed for as long as it stays. So when a budget has been full for some seconds, its largest clients
  * that have stalled (stall.c) are disconnected. For the budget of the process, these are the clients of the
- * largest tenant. A client can also feign progress, so size alone decides after a minute, and at once
- * if the budget is far exceeded.
+ * largest tenant. A client can also feign progress, so after a minute size alone decides.
  *
  * Loop 0 decides, because the largest client of one loop may be small beside that of another. A *round*
  * ranks the clients of one tenant on all loops, and then visits the loops again to end those that it has
@@ -27,7 +26,6 @@
 #define RANKING_USEC USEC_SEC              /* between two rounds that end nobody */
 #define REMEMBERED_USEC (60 * USEC_SEC)
 #define ROUND_CLIENTS 4096u
-#define OVERRUN_BYTES_MIN (32u << 20) /* the largest message passes any budget, with a copy */
 #define CAUSE_DIVISOR                                                                              \
     8u /* stalled clients with less than this part of a ranking are not the cause */
 
@@ -81,13 +79,6 @@ static uint64_t excess_of(const struct budget *b)
     return usec_until(budget_limit(b) / 4 * 3, budget_used(b));
 }
 
-/* Each connection gets one message even from a full budget, and thousands may be slow to read theirs. */
-static uint64_t overrun_of(const struct budget *b)
-{
-    uint64_t limit = budget_limit(b);
-    return usec_until(usec_add(limit, usec_max(limit / 2, OVERRUN_BYTES_MIN)), budget_used(b));
-}
-
 /* The largest tenant. NULL if the node itself has most of the memory, as for links that are behind. */
 static struct broker_tenant *find_cause(struct broker *b)
 {
@@ -101,15 +92,14 @@ static struct broker_tenant *find_cause(struct broker *b)
     return sum >= budget_used(&b->memory) / 2 ? largest : NULL;
 }
 
-/* The bytes that the clients of this tenant must give back to budgets that have been full for so long, or
- * are far exceeded. */
+/* The bytes that the clients of this tenant must give back to budgets that have been full for so long. */
 static uint64_t debt_of(struct broker *b, const struct broker_tenant *t,
                         const struct broker_tenant *cause, usec_t patience)
 {
     usec_t now = broker_loop_now(&b->loop[0]);
-    uint64_t debt = usec_max(overrun_of(&t->memory), t == cause ? overrun_of(&b->memory) : 0);
+    uint64_t debt = 0;
     if (has_been_full(t->shortage.full_since, patience, now))
-        debt = usec_max(debt, excess_of(&t->memory));
+        debt = excess_of(&t->memory);
     if (t == cause && has_been_full(b->shortage.full_since, patience, now))
         debt = usec_max(debt, excess_of(&b->memory));
     return debt;

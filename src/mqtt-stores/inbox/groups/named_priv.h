@@ -60,8 +60,7 @@ void inbox_apply_remove(struct inbox_apply_ctx *st, struct str fields);
 /* For any session. */
 bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
                           const struct inbox_need *need);
-/* Tells whether the budget takes the message only because the client is connected and has caught up.
- * False for a queue that is overdrawn already. */
+/* Tells whether the budget takes the message only because the client is connected and has caught up. */
 bool inbox_room_needs_overdraft(const struct inbox_machine *m, const struct inbox_session *s,
                                 const struct inbox_need *need);
 /* Tells whether a full session or shared subscription refuses a message instead of dropping it. */

@@ -10,6 +10,8 @@
 
 /* of the budget: a tenant so far beyond it passes only with small messages */
 #define EXCESS_DIVISOR 4u
+/* What passes even for an overdrawn tenant, such as a command or a will. The session takes as much itself. */
+#define OVERDRAWN_QUEUE_BYTES 1024u
 /* Messages that nobody can repeat may exceed the limit of a queue by the larger one of these. */
 #define RESERVE_DIVISOR 8u
 #define RESERVE_BYTES_MIN (1u << 20)
@@ -90,7 +92,7 @@ static bool is_caught_up(const struct inbox_session *s, const struct inbox_need 
     if (!inbox_session_is_connected(s) || bytes >= INBOX_CAUGHT_UP_BYTES)
         return false;
 
-    if (need->flags & INBOX_FLAG_OVERDRAWN)
+    if ((need->flags & INBOX_FLAG_OVERDRAWN) && bytes + need->size > OVERDRAWN_QUEUE_BYTES)
         return false;
 
     uint64_t budget = need->disk_max;
@@ -154,7 +156,7 @@ bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_sess
 bool inbox_room_needs_overdraft(const struct inbox_machine *m, const struct inbox_session *s,
                                 const struct inbox_need *need)
 {
-    if (s->is_overdrawn || !inbox_session_is_connected(s))
+    if (!inbox_session_is_connected(s))
         return false;
 
     struct inbox_need strict = *need;

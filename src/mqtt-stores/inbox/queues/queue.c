@@ -210,8 +210,8 @@ struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s)
     f.disk_bytes = usage.disk_bytes - usage.kept_bytes + f.key_bytes;
     f.name_bytes = usage.messages * inbox_long_name_bytes(s->client_len);
     f.exchange_bytes = usage.exchanges * INBOX_EXCHANGE_BYTES;
-    if (s->is_overdrawn)
-        f.overdrawn_bytes = usec_min(usec_max(f.disk_bytes, usage.bytes), INBOX_CAUGHT_UP_BYTES);
+    f.overdrawn_bytes =
+        usec_min(usec_max(f.disk_bytes, usage.bytes), (uint64_t)s->overdrawn_kib << 10);
     if (inbox_session_is_shared_subscription(s))
         f.group_bytes = usec_max(f.disk_bytes, usage.bytes);
     return f;
@@ -236,10 +236,11 @@ void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session
     m->queues.key_bytes += factor * own.key_bytes;
 }
 
-void inbox_queue_set_overdrawn(struct inbox_machine *m, struct inbox_session *s)
+void inbox_queue_set_overdrawn(struct inbox_machine *m, struct inbox_session *s, uint64_t size)
 {
+    uint64_t bytes = usec_max(inbox_queue_footprint(s).disk_bytes, inbox_queue_bytes(s)) + size;
     inbox_queue_count_usage(m, s, UINT64_MAX);
-    s->is_overdrawn = true;
+    s->overdrawn_kib = (uint8_t)(usec_min(bytes >> 10, UINT8_MAX - 1) + 1);
     inbox_queue_count_usage(m, s, 1);
 }
 
@@ -255,7 +256,7 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
     l->counted = (struct inbox_usage){count, bytes, own_bytes + count * ROW_OVERHEAD + kept_bytes,
                                       kept_bytes, inbox_dedup_count(l->dedup)};
     if (count == 0)
-        s->is_overdrawn = false;
+        s->overdrawn_kib = 0;
     inbox_queue_count_usage(m, s, 1);
     if (count == 0 && l->expiry_ms != USEC_NEVER) {
         l->expiry_ms = USEC_NEVER;

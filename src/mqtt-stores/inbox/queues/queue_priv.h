@@ -187,8 +187,9 @@ struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s);
 
 /* The disk budget does not stop a connected client with so few bytes: it takes them at once. */
 #define INBOX_CAUGHT_UP_BYTES 65536u
-/* The queue has needed that exception. It counts in inbox_footprint.overdrawn_bytes until it is empty. */
-void inbox_queue_set_overdrawn(struct inbox_machine *m, struct inbox_session *s);
+/* The queue needs that exception for a message of this size. Until it is empty, it counts in
+ * inbox_footprint.overdrawn_bytes with what it then has, or with less if it shrinks. */
+void inbox_queue_set_overdrawn(struct inbox_machine *m, struct inbox_session *s, uint64_t size);
 /* A row of a message has the fields of its queue between these two. */
 struct buf *inbox_message_row_begin(struct inbox_apply_ctx *st,
                                     const struct inbox_content *content);

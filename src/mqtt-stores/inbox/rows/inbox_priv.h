@@ -66,9 +66,9 @@ struct inbox_session {
     uint16_t client_len, user_len;
     uint8_t bucket;
     bool qos0_drop_oldest;
-    bool is_bound;     /* to its user */
-    bool is_overdrawn; /* not replicated: see inbox_queue_set_overdrawn */
-    char client[];     /* then the user name */
+    bool is_bound;         /* to its user */
+    uint8_t overdrawn_kib; /* not replicated: see inbox_queue_set_overdrawn */
+    char client[];         /* then the user name */
 };
 
 struct inbox_machine {

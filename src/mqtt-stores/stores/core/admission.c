@@ -169,6 +169,21 @@ void stores_admission_end(struct stores_client *c, struct stores_ticket *t, size
     charge_for_turn(c, output_bytes);
 }
 
+/* Thousands of subscribers would each keep their part of a page while they wait for the rest. No tenant
+ * pays for that yet, so all of them together get only the share of the loop. */
+bool stores_admission_keep_for_page(struct stores_client *c, size_t bytes)
+{
+    c->admission.page_bytes += bytes;
+    budget_force_charge(memory_of(c), bytes);
+    return c->admission.page_bytes < share_of(c) && stores_admission_has_spare(c);
+}
+
+void stores_admission_end_page(struct stores_client *c, size_t bytes)
+{
+    c->admission.page_bytes -= bytes;
+    budget_return(memory_of(c), bytes);
+}
+
 bool stores_admission_admit_push(struct stores_client *c, size_t bytes)
 {
     if (likely(bytes <= KV_SMALL_REPLY_BYTES) || budget_limit(memory_of(c)) == UINT64_MAX)

@@ -21,11 +21,6 @@
     4u /* of memory_max, for the exchanges that the queues of a tenant remember */
 #define EXCHANGE_BYTES_MIN (64u << 20)
 
-/* What the connected clients of a tenant may hold beyond a used budget. It fits into the reserve of a disk. */
-#define OVERDRAFT_DIVISOR 4u
-#define OVERDRAFT_BYTES_MIN (1u << 20)
-#define OVERDRAFT_BYTES_MAX (128u << 20)
-
 /* The margin for a burst and for a start. The storage engine alone can take 64 MiB at once. */
 #define MARGIN_DIVISOR 10u
 #define MARGIN_BYTES_MIN (128u << 20)
@@ -162,18 +157,6 @@ bool stores_footprint_admit_name(const struct stores_client *c, struct str tenan
     return true;
 }
 
-/* A client can take a few messages into one session after the other, and acknowledge none. Clients that do
- * acknowledge hold next to nothing, so they continue even if an operator halves the budget. */
-static uint64_t overdraft_bytes_max(const struct inbox_limits *limits)
-{
-    uint64_t max = OVERDRAFT_BYTES_MAX;
-    if (limits->disk_max != 0)
-        max = usec_min(max, limits->disk_max / OVERDRAFT_DIVISOR);
-    if (limits->share.disk_bytes_max != 0)
-        max = usec_min(max, limits->share.disk_bytes_max / OVERDRAFT_DIVISOR);
-    return usec_max(max, OVERDRAFT_BYTES_MIN);
-}
-
 /* Each exchange also has a row, which the disk budget does not count. */
 static uint64_t exchange_bytes_max(const struct stores_client *c, struct str tenant)
 {
@@ -206,7 +189,7 @@ struct inbox_limits stores_footprint_limits(const struct stores_client *c, struc
                                                .group_bytes = f.group_bytes,
                                                .disk_bytes_max = of_tenant->stored_bytes_max};
     limits.share.may_overdraw = atomic_load_explicit(&s->may_overdraw, memory_order_relaxed);
-    limits.share.is_overdrawn = f.overdrawn_bytes >= overdraft_bytes_max(&limits);
+    limits.share.is_overdrawn = f.overdrawn_bytes >= STORES_OVERDRAFT_BYTES_MAX;
     limits.share.exchange_bytes_max = exchange_bytes_max(c, tenant);
 
     /* The range compares the limit too, as a burst exceeds it many times before the next census. */

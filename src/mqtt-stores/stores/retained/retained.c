@@ -4,7 +4,6 @@
  * separately before the page is returned. A page may need several ranges.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "base/budget.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "codec/msg.h"
@@ -291,7 +290,7 @@ static void match_end(struct match *match, enum outcome outcome)
                                 .msg_count = outcome == OUTCOME_OK ? match->count : 0,
                                 .after = outcome == OUTCOME_OK ? match->next_after : STR("")};
     if (match->large_bytes > 0)
-        budget_return(match->op.client->stores->conf.host.memory, match->large_bytes);
+        stores_admission_end_page(match->op.client, match->large_bytes);
     match->cb(match->arg, &r);
     for (size_t i = 0; i < match->count; i++)
         buf_deinit(&match->large_replies[i]);
@@ -373,11 +372,8 @@ static void on_large_reply(struct stores_op *op, enum outcome outcome, const str
     if (retain_reply_get(buf_str(b), stores_time(op->client), &m) == RETAIN_GET_FOUND) {
         match->found[match->large_index++] = m;
         match->large_bytes += b->n;
-        budget_force_charge(op->client->stores->conf.host.memory, b->n);
-
-        /* Thousands of subscribers would each keep their part of a page while they wait for the rest. */
-        bool is_full =
-            match->large_bytes >= PAGE_BYTES_MAX || !stores_admission_has_spare(op->client);
+        bool is_full = !stores_admission_keep_for_page(op->client, b->n) ||
+                       match->large_bytes >= PAGE_BYTES_MAX;
         if (is_full && match->large_index < match->count) {
             match->count = match->large_index;
             match->next_after = m.topic;

@@ -210,12 +210,29 @@ static void put_queues(struct buf *b, const struct findings *f)
     }
 }
 
+static void put_overdraft(struct buf *b, const struct search *s)
+{
+    const struct api *api = s->request->api;
+    struct str tenant = buf_str(&s->found.tenants.entry[0].name);
+    uint64_t bytes = api ? stores_footprint_get(api_stores_client(api), tenant).overdrawn_bytes : 0;
+    if (bytes < STORES_OVERDRAFT_BYTES_MAX)
+        return;
+
+    buf_printf(
+        b,
+        "; even connected clients of tenant %.*s get only tiny messages, as its clients have left ",
+        STR_ARG(tenant));
+    put_size(b, bytes);
+    buf_put_str(b, STR(" unacknowledged beyond the budget"));
+}
+
 static void budget_alarm_raise(const struct search *s)
 {
     struct buf what = {0}, remedy = {0};
     put_state(&what, &s->node);
     put_queues(&what, &s->found);
     put_ranking(&what, "; largest tenants: ", &s->found.tenants);
+    put_overdraft(&what, s);
     put_node_remedy(&remedy, s);
 
     struct alarm_values v = {.node = str_of(s->node.id),
@@ -237,6 +254,7 @@ static void tenant_alarm_raise(const struct search *s)
     put_size(&what, s->usage.max_bytes);
     buf_put_u8(&what, ')');
     put_queues(&what, &s->found);
+    put_overdraft(&what, s);
     put_remedy(&remedy, &s->found, "maxStoredBytes");
 
     struct alarm_values v = {.name = buf_str(&s->found.tenants.entry[0].name),
