@@ -56,11 +56,13 @@ static bool may_explain(struct str filter, struct str topic)
 /* Adds the filters of a clean session, as many as fit.  The list of subscriptions has all. */
 static void put_filters(struct buf *b, const struct broker_client_info *info, struct str topic)
 {
+    /* An explanation parses and matches them again in one turn, which takes 60 ms for a megabyte. */
+    size_t bytes_max = topic.n > 0 ? API_FILTERS_BYTES / 4 : API_FILTERS_BYTES;
     uint32_t put_count = 0;
     api_put_object(b, "topicFilters");
-    for (uint32_t i = 0; i < info->sub_count && b->n < 2 * API_FILTERS_BYTES; i++) {
+    for (uint32_t i = 0; i < info->sub_count && b->n < 2 * bytes_max; i++) {
         struct api_sub_view v = sub_view_of(info, &info->sub[i]);
-        if (b->n >= API_FILTERS_BYTES && !may_explain(v.filter, topic))
+        if (b->n >= bytes_max && !may_explain(v.filter, topic))
             continue;
         api_put_filter(b, &v);
         put_count++;
