@@ -28,8 +28,9 @@ TUNE    := $(shell $(CC) -mstringop-strategy=libcall -E -x c /dev/null >/dev/nul
 # Lists link items of different types. With strict aliasing, -flto and a profile, gcc 12 dropped the second read of a
 # link.
 COMMON   = $(OPT) -fno-strict-aliasing $(SYMBOLS) -pipe -pthread -D_GNU_SOURCE -include src/foundation/base/banned.h -Iinclude $(HARDEN) $(SANFLAG) -MMD -MP
-override CFLAGS   += -std=c11 $(COMMON) $(TUNE) $(WARN)
-override CXXFLAGS += -std=c++17 $(COMMON) $(CXXWARN)
+# C23 and C++23, by the names that the compilers of all distributions in docs/INSTALL.md know.
+override CFLAGS   += -std=c2x $(COMMON) $(TUNE) $(WARN)
+override CXXFLAGS += -std=c++2b $(COMMON) $(CXXWARN)
 override LDFLAGS  += -pthread -pie -Wl,-z,relro,-z,now $(SANFLAG)
 # With calls in place of inline checks, gcc compiles for AddressSanitizer in two thirds of the time. The code is slower, which
 # matters only in the modules whose tests compute for long.

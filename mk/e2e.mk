@@ -1,6 +1,6 @@
 # Plugins and other programs that the cases of tests/e2e and tests/greedy load or run. Their runners build them with this file alone.
 VPATH  := tests/e2e/programs etc/examples/plugin tests/lib tests/greedy
-FLAGS  := -std=c11 -D_GNU_SOURCE= -Wall -Wextra -Werror -pthread -Iinclude
+FLAGS  := -std=c2x -D_GNU_SOURCE= -Wall -Wextra -Werror -pthread -Iinclude
 SHARED := door future leader_zone meter scripted sick_disk slow slow_disk stuck sums tenant wall_clock
 
 all: $(SHARED:%=build/e2e/%.so) build/e2e/paho_client

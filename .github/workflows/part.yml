@@ -33,11 +33,20 @@ jobs:
           persist-credentials: false
       - name: Trust the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - if: inputs.part == 'kafka' || inputs.part == 'workflow'
+      - if: inputs.part != 'quick'
+        uses: actions/setup-node@v4
+        with:
+          node-version: 26
+      - if: inputs.part == 'kafka' || inputs.part == 'keycloak' || inputs.part == 'libraries' || inputs.part == 'workflow'
         uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - if: inputs.part == 'kafka' || inputs.part == 'keycloak' || inputs.part == 'libraries'
+        name: Install Python, Go, Java and Maven
+        run: |
+          micromamba create -y -p /opt/tools --override-channels -c conda-forge python=3.15 go-nocgo=1.27 openjdk=25 maven=3.10
+          echo /opt/tools/bin >>"$GITHUB_PATH"
       - name: Run the tests
         env:
           PART: ${{ inputs.part }}

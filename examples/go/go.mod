@@ -1,10 +1,10 @@
 module orders
 
-go 1.26.0
+go 1.27.0
 
 require github.com/eclipse/paho.golang v0.24.0
 
 require (
 	github.com/gorilla/websocket v1.5.3 // indirect
-	golang.org/x/net v0.58.0 // indirect
+	golang.org/x/net v0.65.0 // indirect
 )

@@ -9,18 +9,15 @@ import subprocess
 import tempfile
 import time
 
+from selenium import webdriver
+from selenium.common.exceptions import (ElementClickInterceptedException, ElementNotInteractableException,
+                                        StaleElementReferenceException, WebDriverException)
+from selenium.webdriver.chrome.service import Service
+from selenium.webdriver.common.keys import Keys  # noqa: F401, for the cases
+
 from case_runner import Fixture
 from deadlines import DEADLINE
 from failures import keep_log
-
-try:
-    from selenium import webdriver
-    from selenium.common.exceptions import (ElementClickInterceptedException, ElementNotInteractableException,
-                                            StaleElementReferenceException, WebDriverException)
-    from selenium.webdriver.chrome.service import Service
-    from selenium.webdriver.common.keys import Keys  # noqa: F401, for the cases
-except ImportError:
-    webdriver = None
 
 TOP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../..")
 CTL = os.path.join(TOP, "build/bilrostctl")
@@ -38,7 +35,7 @@ def skip_reason():
         return "chromium is not installed"
     if not shutil.which("chromedriver"):
         return "chromedriver is not installed"
-    return None if webdriver else "python3-selenium is not installed"
+    return None
 
 
 class Browser:

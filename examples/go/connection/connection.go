@@ -31,11 +31,9 @@ func Config() autopaho.ClientConfig {
 		ConnectTimeout:        5 * time.Second,
 		ReconnectBackoff:      autopaho.NewExponentialBackoff(time.Second, 8*time.Second, 2*time.Second, 2),
 		OnConnectError:        onConnectError,
-		ClientConfig: paho.ClientConfig{
-			ClientID:           setting("MQTT_CLIENT_ID"),
-			OnClientError:      func(err error) { log.Print("disconnected: ", err) },
-			OnServerDisconnect: onServerDisconnect,
-		},
+		ClientID:              setting("MQTT_CLIENT_ID"),
+		OnClientError:         func(err error) { log.Print("disconnected: ", err) },
+		OnServerDisconnect:    onServerDisconnect,
 	}
 }
 

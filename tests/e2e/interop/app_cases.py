@@ -4,13 +4,12 @@ import json
 import os
 import socket
 import struct
-import subprocess
 import sys
 import tempfile
 import threading
 import time
 
-from case_runner import MissingTool, slow
+from case_runner import slow
 from clients import connected, subscribed
 from clusters import wait_three_voters
 from deadlines import DEADLINE
@@ -37,9 +36,8 @@ import paho.mqtt.client as paho
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 port, t, version = int(sys.argv[1]), sys.argv[2], int(sys.argv[3])
-new = (paho.CallbackAPIVersion.VERSION1,) if hasattr(paho, "CallbackAPIVersion") else ()
 kept = {"clean_session": False} if version < 5 else {}
-c = paho.Client(*new, "paho%d-%d" % (version, port), protocol=version, **kept)
+c = paho.Client(paho.CallbackAPIVersion.VERSION2, "paho%d-%d" % (version, port), protocol=version, **kept)
 more = {}
 if version == 5:
     more = {"clean_start": False, "properties": Properties(PacketTypes.CONNECT)}
@@ -174,8 +172,6 @@ def test_mqttjs_program_survives_a_node_failure(w):
 
 
 def test_paho_program_survives_a_node_failure(w):
-    if subprocess.run([sys.executable, "-c", "import paho.mqtt.client"], capture_output=True, check=False).returncode:
-        raise MissingTool("python3-paho-mqtt")
     for version in (4, 5):
         alone_and_in_a_cluster(w, lambda port, t: w.spawn(sys.executable, "-c", PAHO, str(port), t, str(version)))
 

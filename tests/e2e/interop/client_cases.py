@@ -4,7 +4,9 @@ import random
 import subprocess
 import time
 
-from case_runner import MissingTool, slow
+import paho.mqtt.client as paho
+
+from case_runner import slow
 from deadlines import DEADLINE
 from mqtt import Client
 from names import topic
@@ -50,20 +52,13 @@ def test_mosquitto_rr(w):
 
 
 def test_paho(w):
-    try:
-        import paho.mqtt.client as paho
-    except ImportError:
-        raise MissingTool("python3-paho-mqtt")
     ports, crt = node_with_all_listeners(w)
     for way, port in ports.items():
         for version in (paho.MQTTv31, paho.MQTTv311, paho.MQTTv5):
             t, got = topic("paho"), []
             cid = "paho-%d" % random.getrandbits(30)
             transport = "websockets" if way in ("ws", "wss") else "tcp"
-            try:
-                c = paho.Client(paho.CallbackAPIVersion.VERSION1, cid, protocol=version, transport=transport)
-            except AttributeError:
-                c = paho.Client(cid, protocol=version, transport=transport)
+            c = paho.Client(paho.CallbackAPIVersion.VERSION2, cid, protocol=version, transport=transport)
             if way in ("mqtts", "wss"):
                 c.tls_set(crt)
             c.on_connect = lambda c, *_: c.subscribe(t, 2)

@@ -3,7 +3,9 @@ import random
 import threading
 import time
 
-from case_runner import MissingTool, slow
+import paho.mqtt.client as paho
+
+from case_runner import slow
 from clients import connected, publish_acked
 from mqtt import Client
 from names import topic
@@ -119,18 +121,11 @@ def test_mqttjs_on_three_nodes(w):
 
 
 def test_paho_on_three_nodes(w):
-    try:
-        import paho.mqtt.client as paho
-    except ImportError:
-        raise MissingTool("python3-paho-mqtt")
     nodes, t, probe = w.cluster(3), topic("ip"), None
 
     def client(node, version):
         cid = "paho-%d" % random.getrandbits(30)
-        try:
-            c = paho.Client(paho.CallbackAPIVersion.VERSION1, cid, protocol=version)
-        except AttributeError:
-            c = paho.Client(cid, protocol=version)
+        c = paho.Client(paho.CallbackAPIVersion.VERSION2, cid, protocol=version)
         c.connect("127.0.0.1", node.port)
         return c
 

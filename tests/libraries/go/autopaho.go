@@ -17,10 +17,8 @@ func runAutopaho(p program) {
 		KeepAlive:                     keepAliveSec,
 		CleanStartOnInitialConnection: p.role == "clean",
 		OnConnectError:                func(err error) { log.Print("connect: ", err) },
-		ClientConfig: paho.ClientConfig{
-			ClientID:      p.clientID,
-			OnClientError: func(err error) { log.Print("disconnected: ", err) },
-		},
+		ClientID:                      p.clientID,
+		OnClientError:                 func(err error) { log.Print("disconnected: ", err) },
 	}
 	for _, text := range p.urls {
 		server, err := url.Parse(text)

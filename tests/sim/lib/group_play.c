@@ -248,7 +248,7 @@ static void change_members(struct run *p, struct group_node *leader)
     struct group *g = &p->g;
     const struct raft_config *c = raft_config_get(&leader->raft);
     struct raft_member want[SIM_NODE_MAX * 2];
-    size_t n = 0, voters = 0;
+    size_t n = 0;
     bool is_random = p->faults.conf && !p->is_healed;
     if (c->is_joint)
         return;
@@ -269,7 +269,6 @@ static void change_members(struct run *p, struct group_node *leader)
             group_start(&g->node[i]);
             return;
         }
-        voters += member.role == RAFT_VOTER;
         want[n++] = member;
     }
     struct raft_config *wanted = raft_config_new(want, n, c->id_max);
