@@ -74,6 +74,21 @@ def test_split_needs_room_for_its_copies(w):
 
 
 @slow("waits for the size of a range")
+def test_size_of_a_range_includes_the_latest_messages(w):
+    """The engine holds new rows back. A measurement that missed them would admit a split without room."""
+    n = w.node(data=True, config='queue_disk_max = "64M";\n')
+    with_api(n)
+    store_devices(n.start().wait_ready())
+    server, sizes, published_mib = connected(n), {0}, 0
+    while len(sizes) < 3:
+        assert publish_all(server, "firmware", [random.randbytes(MIB // 16).hex()]) == [0]
+        published_mib += 1 / 8
+        time.sleep(0.2)
+        sizes.add(ranges_of(n, STORE)[0]["bytes"])
+    assert max(sizes) / MIB >= published_mib - 1, (sizes, published_mib)  # messages also arrive during a measurement
+
+
+@slow("waits for the size of a range")
 def test_move_needs_room_on_its_target(w):
     nodes = w.cluster(4, prepare=with_large_budget)
     retry(lambda: assert_equal(ranges_of(nodes[0], STORE)[0]["voterCount"], 3))

@@ -375,12 +375,13 @@ void kv_measure_if_due(struct kv_replica *r, usec_t now)
 
     m->common.new_bytes = r->size.common.new_bytes;
     m->common.deleted_rows = r->size.common.deleted_rows;
-    if (!have_common_rows_changed(&r->size)) {
+    if (m->common.new_bytes == 0 && m->common.deleted_rows == 0) {
         begin_scan(m);
         return;
     }
 
-    /* The engine holds the latest changes back, and a scan would miss them. */
+    /* The result replaces these counts, but the engine holds the latest changes back from a scan.
+     * A split would then be admitted without room for the rows that the scan has missed. */
     m->synced.loop = l;
     m->synced.done = on_synced;
     m->synced.drop = on_sync_dropped;
