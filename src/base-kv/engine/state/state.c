@@ -26,7 +26,6 @@
 #define LAG_FREE_USEC (50 * USEC_MSEC) /* a shorter queue would let the thread run dry */
 #define LAG_BYTES (8u << 20)
 #define LAG_BYTES_FOR_READER (1u << 20)
-#define SPEED_SAMPLE_BYTES_MIN (512u << 10)
 #define SPACE_STEP 1024u      /* numbers reserved at a time */
 #define SPACE_KEY "\x73space" /* TAG_STORE */
 #define BULK_KEY "\x73spacebulk"
@@ -234,32 +233,19 @@ int engine_state_backpressure(const struct engine_state *s)
     return queue > 100 ? 100 : (int)queue;
 }
 
-/* The time that the thread will need for the rows which it does not hold back.
- *
- * The loops apply tiny rows several times as fast as LevelDB takes them. They have queued a second of work
- * before the oldest job looks late. */
-static usec_t foreseen_lag(const struct engine_state *s)
-{
-    uint64_t bytes = usec_until(s->hold_bytes, s->queue_bytes);
-    return usec_until(LAG_FREE_USEC, bytes * s->usec_per_mib >> 20);
-}
-
-static usec_t observed_lag(const struct engine_state *s)
+usec_t engine_state_lag(const struct engine_state *s)
 {
     usec_t since = s->due_since;
     usec_t age = since ? usec_until(since + LAG_FREE_USEC, engine_state_now()) : 0;
 
     /* A reader also waits for the rows that were held, and some megabytes of tiny ones take half a second. */
     if (s->view_count > 0)
-        return age * usec_min(s->queue_bytes, LAG_BYTES_FOR_READER) / LAG_BYTES_FOR_READER;
+        return s->table_lag +
+               age * usec_min(s->queue_bytes, LAG_BYTES_FOR_READER) / LAG_BYTES_FOR_READER;
 
     /* One long sync with few rows behind it is no overload. */
-    return age * usec_min(usec_until(s->hold_bytes, s->queue_bytes), LAG_BYTES) / LAG_BYTES;
-}
-
-usec_t engine_state_lag(const struct engine_state *s)
-{
-    return s->table_lag + usec_max(observed_lag(s), foreseen_lag(s));
+    return s->table_lag +
+           age * usec_min(usec_until(s->hold_bytes, s->queue_bytes), LAG_BYTES) / LAG_BYTES;
 }
 
 /* -- The work */
@@ -332,7 +318,6 @@ static void adapt_hold_bytes(struct engine_state *s, uint64_t merged_bytes)
 static int write_waiting_batches(struct engine_state *s, size_t *out_count)
 {
     uint64_t bytes = 0, bytes_max = atomic_load(&s->hold_bytes);
-    usec_t began = s->has_thread ? engine_state_now() : 0;
     size_t n = 0;
     for (struct job *j = s->waiting; j != NULL && j->kind == JOB_WRITE; j = j->next) {
         if (n > 0 && (s->conf.is_inline || bytes + j->batch->ops.n > bytes_max))
@@ -344,8 +329,6 @@ static int write_waiting_batches(struct engine_state *s, size_t *out_count)
     *out_count = n;
     adapt_hold_bytes(s, bytes);
     int r = write_merged(s);
-    if (s->has_thread && bytes >= SPEED_SAMPLE_BYTES_MIN)
-        s->usec_per_mib = (3 * s->usec_per_mib + ((engine_state_now() - began) << 20) / bytes) / 4;
     s->has_drops = true; /* the batches may have dropped a span */
     return r;
 }

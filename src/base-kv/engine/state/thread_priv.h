@@ -34,9 +34,8 @@ struct engine_state {
      * existing ones. 0: none left. */
     uint64_t bulk_next, bulk_end;
     _Atomic uint64_t queue_bytes;
-    _Atomic size_t view_count;   /* of the waiting jobs */
-    _Atomic usec_t due_since;    /* of the oldest job that is not held; 0: none */
-    _Atomic usec_t usec_per_mib; /* of the last large writes */
+    _Atomic size_t view_count; /* of the waiting jobs */
+    _Atomic usec_t due_since;  /* of the oldest job that is not held; 0: none */
     _Atomic usec_t table_lag;
     _Atomic uint64_t hold_bytes;    /* the present limit of held batches */
     _Atomic uint32_t awaited_count; /* number of jobs with a waiting caller */
