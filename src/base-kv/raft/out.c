@@ -195,10 +195,11 @@ static void release_held_messages(struct raft *r, struct raft_out *out)
 }
 
 /* Ends a step. out->entry does not move any more, so offsets into it become pointers here. */
-void raft_out_finish(struct raft *r, struct raft_out *out)
+void raft_out_finish(struct raft *r, struct raft_out *out, bool is_host_busy)
 {
     finish_persist(r, out);
-    collect_entries_to_apply(r, out);
+    if (!is_host_busy)
+        collect_entries_to_apply(r, out);
     release_held_messages(r, out);
     if (out->append_from != 0)
         out->persist.entry = out->entry + (out->append_from - 1);

@@ -21,7 +21,7 @@ void raft_conf_default(struct raft_conf *c)
         .uncommitted_bytes_max = 64 << 20,
         .entry_bytes_max = 64 << 20,
         .tail_bytes_max = 1 << 20,
-        .apply_bytes_max = 4 << 20,
+        .apply_bytes_max = 256 << 10,
         .read_max = 65536,
     };
 }
@@ -408,7 +408,7 @@ void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out
     on_event(r, ev, out);
     if (r->role == RAFT_LEADER)
         raft_commit_broadcast(r, out);
-    raft_out_finish(r, out);
+    raft_out_finish(r, out, ev->is_host_busy);
 }
 
 usec_t raft_deadline(const struct raft *r)

@@ -193,6 +193,7 @@ struct raft_snapshot {
 struct raft_event {
     enum raft_event_kind kind;
     usec_t now;
+    bool is_host_busy; /* committed entries wait for a later event */
     union {
         const struct raft_message *message;
         struct raft_propose propose;

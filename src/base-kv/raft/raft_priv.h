@@ -53,7 +53,7 @@ void raft_out_snapshot(struct raft_out *out, uint64_t peer);
 void raft_hard_changed(struct raft *r, struct raft_out *out);
 void raft_drop_held_messages(struct raft *r, struct raft_out *out);
 /* Ends a step: selects the entries to apply, numbers the write, and releases held messages. */
-void raft_out_finish(struct raft *r, struct raft_out *out);
+void raft_out_finish(struct raft *r, struct raft_out *out, bool is_host_busy);
 
 /* ---- election.c ---- */
 void raft_become_follower(struct raft *r, struct raft_out *out, uint64_t term, uint64_t leader);

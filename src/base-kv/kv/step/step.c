@@ -79,9 +79,27 @@ static bool is_urgent_campaign(const struct kv_replica *r)
            kv_loop_now(r->loop) < usec_add(r->life.split_at, URGENT_USEC);
 }
 
+/* All nodes together can propose faster than one replica applies, for example when gateways with
+ * thousands of deep filters leave. So a replica gets a slice of each turn, from its first entry on. */
+static void begin_slice(struct kv_replica *r)
+{
+    if (r->applied.turn_at == kv_loop_now(r->loop))
+        return;
+    r->applied.turn_at = kv_loop_now(r->loop);
+    r->applied.slice_end = net_loop_slice_end(r->loop->net);
+}
+
+static bool is_slice_over(const struct kv_replica *r)
+{
+    return r->applied.turn_at == kv_loop_now(r->loop) &&
+           net_loop_turn_usec(r->loop->net) >= r->applied.slice_end;
+}
+
 static void arm_raft_timer(struct kv_replica *r)
 {
     usec_t at = raft_deadline(&r->raft);
+    if (r->applied.index < r->raft.log.commit && is_slice_over(r))
+        at = usec_min(at, kv_loop_now(r->loop) + 1);
     if (is_urgent_campaign(r))
         at = usec_min(at, kv_loop_now(r->loop) + URGENT_RETRY_USEC +
                               (kv_loop_now(r->loop) - r->life.split_at) / 16);
@@ -100,12 +118,15 @@ static struct kv_step_result step_once(struct kv_replica *r, struct raft_event *
     raft_out_reset(out);
     ev->now = kv_loop_input_now(l);
     must(ev->now >= kv_loop_now(l)); /* invariant 16 */
+    ev->is_host_busy = is_slice_over(r);
     raft_step(&r->raft, ev, out);
     struct kv_step_result result = {out->outcome, out->index, out->install.from != 0};
     if (ev->kind == RAFT_EV_PROPOSE && out->outcome == RAFT_OK)
         kv_cut_on_appended(r, kv_propose_on_appended(r, out));
     kv_log_persist(r, &out->persist);
     replica_send(r, out);
+    if (out->apply_count > 0)
+        begin_slice(r);
     kv_apply(r, out);
     kv_log_fetch(r, out);
     for (size_t i = 0; i < out->snapshot_count; i++) {
@@ -238,6 +259,7 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
     r->id = init->id;
     r->spaces = kv_space_map_dup(&init->spaces);
     r->applied.index = init->applied;
+    r->applied.turn_at = USEC_NEVER;
     r->applied.term = init->applied_term;
     r->snapshot.index = init->snapshot_index;
     r->applied.config = init->config ? raft_config_dup(init->config) : NULL;

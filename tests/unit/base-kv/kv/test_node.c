@@ -682,6 +682,55 @@ START_TEST(ranges_with_different_times_do_not_merge)
 }
 END_TEST
 
+static struct net_loop *slow_machine_loop;
+static unsigned slow_applied_count;
+
+/* Each command uses up the slice of its replica, without taking that time. */
+static void slow_apply(void *arg, const struct range_apply *in, struct range_out *out)
+{
+    test_machine_apply(arg, in, out);
+    slow_applied_count++;
+    usec_t until = net_loop_slice_end(slow_machine_loop);
+    while (net_loop_turn_usec(slow_machine_loop) < until)
+        net_loop_expect_output(slow_machine_loop, 1u << 20);
+}
+
+/* Each command fills an entry, and one sync commits several of them. */
+START_TEST(expensive_entries_are_applied_in_several_turns)
+{
+    static const char value[600 << 10];
+    struct range_machine_ops ops = *test_machine_ops();
+    struct awaited_reply reply[12] = {0};
+    struct buf command = {0};
+    struct node n;
+    ops.apply = slow_apply;
+    node_init(&n);
+    n.ops = &ops;
+    node_start(&n);
+    slow_machine_loop = n.loop[0];
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+
+    usec_t until = net_loop_now(n.loop[0]) + DEADLINE;
+    test_command_encode(&command, 's', STR("a"), str_view(value, sizeof value));
+    for (size_t i = 0; i < countof(reply); i++)
+        kv_client_propose(kv_client_get(n.store, 0), STR("a"), buf_str(&command), until, on_reply,
+                          &reply[i]);
+    for (size_t i = 0; i < countof(reply); i++) {
+        while (!reply[i].is_done) {
+            slow_applied_count = 0;
+            run_loops(&n);
+            ck_assert_uint_le(slow_applied_count, 1);
+        }
+        ck_assert_str_eq(outcome_name(reply[i].outcome), "ok");
+        buf_deinit(&reply[i].bytes);
+    }
+
+    buf_deinit(&command);
+    node_stop(&n);
+    node_deinit(&n);
+}
+END_TEST
+
 Suite *suite_node(void)
 {
     Suite *s = suite_create("node");
@@ -695,6 +744,7 @@ Suite *suite_node(void)
     tcase_add_loop_test(t, ranges_with_different_times_do_not_merge, 0, 2);
     tcase_add_test(t, single_writer_store_stays_on_one_loop);
     tcase_add_test(t, writers_share_disk_syncs);
+    tcase_add_test(t, expensive_entries_are_applied_in_several_turns);
     tcase_add_test(t, memory_store);
     tcase_add_test(t, oversized_proposal_is_refused);
     tcase_add_test(t, rows_outside_the_range_are_refused);
