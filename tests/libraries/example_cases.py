@@ -156,7 +156,7 @@ def test_examples_report_what_is_refused(w):
 
 def test_examples_request_and_response(w):
     shop = Shop(w)
-    line = dict(re.findall(r"MQTT_CLIENT_ID=(re\w+)-1 (.*)", README))
+    line = dict(re.findall(r"MQTT_CLIENT_ID=shop:(re\w+)-1 (.*)", README))
     responders = [Example(shop, "javascript", "responder-%d" % number, line["responder"]) for number in range(2)]
     wait_for_all("start", lambda: [(r, "is not ready") for r in responders if "ready" not in open(r.output).read()])
 

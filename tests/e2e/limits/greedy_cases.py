@@ -1,6 +1,7 @@
 """One client or stranger that takes as much memory or time as it can. tests/greedy searches for further ones.
 SPDX-License-Identifier: Apache-2.0"""
 import collections
+import itertools
 import contextlib
 import os
 import select
@@ -282,6 +283,9 @@ def test_retained_message_passes_bursts_for_a_crowd(w):
     topics = [watcher.message()[0] for _ in range(2001)]
     earlier = collections.Counter(topics[:topics.index("state")])
     assert sum(count > 20 for count in earlier.values()) < 10, earlier
+
+    change_count = sum(topic != following for topic, following in itertools.pairwise(topics))
+    assert change_count > 10 * len(publishers), "the publishers do not take turns: %d" % change_count
 
 
 def test_last_packets_count_although_a_delivery_fails(w):
