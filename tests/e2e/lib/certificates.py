@@ -20,7 +20,8 @@ def openssl(w, *argv):
 
 def make_authority(w, d, cn):
     crt, key = os.path.join(d, cn + ".crt"), os.path.join(d, cn + ".key")
-    openssl(w, "req", "-x509", *EC, "-keyout", key, "-out", crt, "-days", "2", "-subj", "/CN=" + cn)
+    openssl(w, "req", "-x509", *EC, "-keyout", key, "-out", crt, "-days", "2", "-subj", "/CN=" + cn,
+            "-addext", "keyUsage=critical,digitalSignature,keyCertSign,cRLSign")
     return crt, key
 
 
