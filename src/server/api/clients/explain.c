@@ -22,7 +22,7 @@
 #include "stores/contents.h"
 
 #define STORE "inbox.store"
-#define NAME_LEN_MAX 150u /* of a queue in a reason */
+#define NAME_LEN_MAX 120u /* of a queue in a reason */
 #define GET(j, key) codec_json_get(j, key)
 
 enum reach { REACH_NO, REACH_UNKNOWN, REACH_LATER, REACH_MAYBE, REACH_NOW };
@@ -278,8 +278,11 @@ static enum reach apply_full_queue(const struct explain *ex, enum reach reach, c
     }
 
     bool is_refused = ex->blocking_effect == BROKER_FULL_QUEUE_REFUSES;
-    snprintf(why, 256, "the queue of %.*s is full: publishes of QoS 1 and 2 on this topic %s",
+    /* Even an empty queue refuses when the others have used up the budget of the tenant. */
+    bool is_named = str_has_prefix(buf_str(&ex->blocking), STR(CODEC_TOPIC_QUEUE));
+    snprintf(why, 256, "the queue of %.*s is full%s: publishes of QoS 1 and 2 on this topic %s",
              name_len, (const char *)ex->blocking.p,
+             is_named ? "" : ", or a budget for queues is used up",
              is_refused ? "are refused" : "wait until it has room");
     return is_refused ? REACH_NO : REACH_LATER;
 }
