@@ -308,6 +308,7 @@ struct broker *broker_new(const struct broker_conf *conf)
                                     broker_member_on_leased,
                                     broker_member_on_verify,
                                     .memory = &b->memory,
+                                    .tenant_memory = broker_output_tenant_memory,
                                     .payloads = broker_output_payloads,
                                     .release_output = broker_output_release};
     b->loop = mem_new(b->loop_count * sizeof(*b->loop));

@@ -132,6 +132,8 @@ struct stores_host {
     /* Fetches wait for memory: ends the connections that do not read their large messages. Returns
      * the unsent bytes of the remaining ones. Needed with `memory`. */
     size_t (*release_output)(void *arg, unsigned loop);
+    /* The part of `memory` that a tenant pays, or NULL. The function may be NULL too. */
+    struct budget *(*tenant_memory)(void *arg, struct str tenant);
     /* The pool for the large payloads of a tenant, or NULL. The function may be NULL too. */
     struct blob_pool *(*payloads)(void *arg, struct str tenant);
 };

@@ -26,6 +26,12 @@ struct session_out *broker_output_prepare(struct broker_conn *c)
     return out;
 }
 
+struct budget *broker_output_tenant_memory(void *arg, struct str tenant)
+{
+    struct broker_tenant *t = broker_tenant_find(arg, tenant);
+    return t != NULL ? &t->memory : NULL;
+}
+
 struct blob_pool *broker_output_payloads(void *arg, struct str tenant)
 {
     struct broker_tenant *t = broker_tenant_find(arg, tenant);

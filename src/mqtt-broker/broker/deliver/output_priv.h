@@ -42,7 +42,8 @@ static inline void broker_output_note_stored(struct broker_conn *c, const struct
         c->has_large_output = true;
 }
 
-/* stores_host.payloads; arg is the broker. */
+/* stores_host.tenant_memory and .payloads; arg is the broker. */
+struct budget *broker_output_tenant_memory(void *arg, struct str tenant);
 struct blob_pool *broker_output_payloads(void *arg, struct str tenant);
 
 /* stores_host.release_output; arg is the broker. */

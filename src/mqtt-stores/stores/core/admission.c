@@ -169,19 +169,27 @@ void stores_admission_end(struct stores_client *c, struct stores_ticket *t, size
     charge_for_turn(c, output_bytes);
 }
 
-/* Thousands of subscribers would each keep their part of a page while they wait for the rest. No tenant
- * pays for that yet, so all of them together get only the share of the loop. */
-bool stores_admission_keep_for_page(struct stores_client *c, size_t bytes)
+struct budget *stores_admission_payer(const struct stores_client *c, struct str tenant)
 {
-    c->admission.page_bytes += bytes;
-    budget_force_charge(memory_of(c), bytes);
-    return c->admission.page_bytes < share_of(c) && stores_admission_has_spare(c);
+    const struct stores_host *host = &c->stores->conf.host;
+    struct budget *own = host->tenant_memory ? host->tenant_memory(host->arg, tenant) : NULL;
+    return own != NULL ? own : host->memory;
 }
 
-void stores_admission_end_page(struct stores_client *c, size_t bytes)
+/* Thousands of subscribers would each keep their part of a page while they wait for the rest. All of
+ * them together get only the share of the loop. */
+bool stores_admission_keep_for_page(struct stores_client *c, struct budget *payer, size_t bytes)
+{
+    c->admission.page_bytes += bytes;
+    budget_force_charge(payer, bytes);
+    return c->admission.page_bytes < share_of(c) && stores_admission_has_spare(c) &&
+           budget_has_spare(payer, 0);
+}
+
+void stores_admission_end_page(struct stores_client *c, struct budget *payer, size_t bytes)
 {
     c->admission.page_bytes -= bytes;
-    budget_return(memory_of(c), bytes);
+    budget_return(payer, bytes);
 }
 
 bool stores_admission_admit_push(struct stores_client *c, size_t bytes)

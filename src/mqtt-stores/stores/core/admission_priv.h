@@ -27,7 +27,7 @@ struct stores_lane {
 struct stores_admission {
     struct stores_lane few, small, large;
     size_t turn_bytes; /* charged until the outputs of this turn are charged themselves */
-    size_t page_bytes; /* of the large retained messages in pages that are not complete */
+    size_t page_bytes; /* of the pages of retained messages that are not complete */
     size_t credit;     /* what large fetches may take although the budget is short */
     usec_t credit_at;  /* when the credit is computed next */
     struct net_timer timer;
@@ -52,9 +52,13 @@ void stores_admission_end(struct stores_client *c, struct stores_ticket *t, size
 /* Tells whether there is memory that no fetch waits for. */
 bool stores_admission_has_spare(const struct stores_client *c);
 
-/* Charges a large retained message until its page is complete. Returns whether the page may take another. */
-must_use bool stores_admission_keep_for_page(struct stores_client *c, size_t bytes);
-void stores_admission_end_page(struct stores_client *c, size_t bytes);
+/* The budget for what is kept for the clients of a tenant. */
+struct budget *stores_admission_payer(const struct stores_client *c, struct str tenant);
+
+/* Charges a part of a page of retained messages until the page is complete. Returns whether the page may
+ * take another large message. */
+bool stores_admission_keep_for_page(struct stores_client *c, struct budget *payer, size_t bytes);
+void stores_admission_end_page(struct stores_client *c, struct budget *payer, size_t bytes);
 
 /* Charges a pushed message that is about to be written to a link, or to any number of clients.
  * Returns false if it must be fetched instead. */

@@ -265,8 +265,9 @@ struct match {
     struct retain_message *found;
     size_t count, cap, large_index; /* large_index: the entry of `found` that is being read */
     struct buf *large_replies;      /* replies for large messages, by index of `found` */
-    size_t large_bytes;
-    struct stores_ticket ticket; /* for a message above KV_SMALL_REPLY_BYTES */
+    struct budget *payer;           /* of kept_bytes */
+    size_t kept_bytes;              /* of the replies, once the page waits for large messages */
+    struct stores_ticket ticket;    /* for a message above KV_SMALL_REPLY_BYTES */
 };
 
 /* Passes the messages of the page to the callback, and frees the request. */
@@ -289,8 +290,8 @@ static void match_end(struct match *match, enum outcome outcome)
                                 .msg = msg,
                                 .msg_count = outcome == OUTCOME_OK ? match->count : 0,
                                 .after = outcome == OUTCOME_OK ? match->next_after : STR("")};
-    if (match->large_bytes > 0)
-        stores_admission_end_page(match->op.client, match->large_bytes);
+    if (match->kept_bytes > 0)
+        stores_admission_end_page(match->op.client, match->payer, match->kept_bytes);
     match->cb(match->arg, &r);
     for (size_t i = 0; i < match->count; i++)
         buf_deinit(&match->large_replies[i]);
@@ -354,6 +355,24 @@ static bool retry_if_refused(struct match *match, enum outcome outcome, const st
     return true;
 }
 
+static size_t reply_bytes(const struct match *match)
+{
+    size_t bytes = 0;
+    for (size_t i = 0; i < match->reply_count; i++)
+        bytes += match->replies[i].n;
+    return bytes;
+}
+
+/* Charges the tenant for bytes that the page keeps while it waits. Returns whether it has room for more. */
+static bool keep(struct match *match, size_t bytes)
+{
+    if (match->kept_bytes == 0)
+        match->payer = stores_admission_payer(match->op.client, match->tenant);
+    match->kept_bytes += bytes;
+    return stores_admission_keep_for_page(match->op.client, match->payer, bytes) &&
+           match->kept_bytes < PAGE_BYTES_MAX;
+}
+
 static void query_next_large(struct match *match);
 
 /* Callback with one large message, which is read separately. */
@@ -371,9 +390,7 @@ static void on_large_reply(struct stores_op *op, enum outcome outcome, const str
     struct retain_message m;
     if (retain_reply_get(buf_str(b), stores_time(op->client), &m) == RETAIN_GET_FOUND) {
         match->found[match->large_index++] = m;
-        match->large_bytes += b->n;
-        bool is_full = !stores_admission_keep_for_page(op->client, b->n) ||
-                       match->large_bytes >= PAGE_BYTES_MAX;
+        bool is_full = !keep(match, b->n);
         if (is_full && match->large_index < match->count) {
             match->count = match->large_index;
             match->next_after = m.topic;
@@ -400,6 +417,9 @@ static void query_next_large(struct match *match)
         match_end(match, OUTCOME_OK);
         return;
     }
+    if (match->kept_bytes == 0)
+        (void)keep(match, reply_bytes(match)); /* a page takes at least one message */
+
     match->op.key.n = match->op.bytes.n = 0;
     retain_key(&match->op.key, match->tenant, match->found[match->large_index].topic);
     match->op.end = on_large_reply;
@@ -420,9 +440,7 @@ static struct str copy_reply(struct match *match, struct str reply)
 /* Requests the rest of the page from the range of op.key. */
 static void query_page(struct match *match)
 {
-    size_t bytes = 0;
-    for (size_t i = 0; i < match->reply_count; i++)
-        bytes += match->replies[i].n;
+    size_t bytes = reply_bytes(match);
     match->op.bytes.n = 0;
     retain_query_match(&match->op.bytes, match->tenant, match->filter, match->after,
                        match->count_max - (uint32_t)match->count,

@@ -60,6 +60,7 @@ struct stores_fetch {
     struct codec_msg *msg;
     uint32_t *sub_ids;
     const struct stores_fetched **slot; /* NULL: not kept */
+    struct budget *payer;               /* while it is kept */
 };
 
 /* The result then ends before the row of the next payload. */
@@ -451,10 +452,11 @@ void stores_fetched_keep(const struct stores_fetched *f, const struct stores_fet
     struct stores_client *c = fetch->op.client;
     if (!stores_may_read_ahead(c))
         return;
+    fetch->payer = stores_admission_payer(c, fetch->ref.tenant);
     *slot = f;
     fetch->slot = slot;
     c->kept_bytes += fetch_bytes(fetch);
-    budget_force_charge(c->stores->conf.host.memory, fetch_bytes(fetch));
+    budget_force_charge(fetch->payer, fetch_bytes(fetch));
     net_timer_set(c->net, &fetch->timer, net_loop_now(c->net) + KEEP_USEC);
 }
 
@@ -466,6 +468,6 @@ void stores_fetched_free(const struct stores_fetched **slot)
     struct stores_client *c = fetch->op.client;
     *slot = NULL;
     c->kept_bytes -= fetch_bytes(fetch);
-    budget_return(c->stores->conf.host.memory, fetch_bytes(fetch));
+    budget_return(fetch->payer, fetch_bytes(fetch));
     fetch_free(fetch);
 }

@@ -1,4 +1,5 @@
 /* Retained messages of the stores.  SPDX-License-Identifier: Apache-2.0 */
+#include "base/budget.h"
 #include <unistd.h>
 
 #include "cluster/cluster_priv.h"
@@ -318,6 +319,32 @@ START_TEST(expiry_does_not_depend_on_a_former_clock)
 }
 END_TEST
 
+static struct budget tenant_memory;
+
+static struct budget *on_tenant_memory(void *arg, struct str tenant)
+{
+    (void)arg;
+    return str_eq(tenant, TENANT) ? &tenant_memory : NULL;
+}
+
+/* The process has plenty of memory. The tenant has room for two pictures, and a third one ends the page. */
+START_TEST(page_of_large_messages_counts_for_its_tenant)
+{
+    static char picture[10000];
+    struct answer a;
+    budget_init(&tenant_memory, NULL, 4 * sizeof picture);
+    stores->conf.host.tenant_memory = on_tenant_memory;
+    for (char topic[] = "r/1"; topic[2] <= '6'; topic[2]++)
+        retain(str_view(topic, 3), str_view(picture, sizeof picture));
+
+    CALL_AND_WAIT(
+        a, stores_retain_match(client[1], TENANT, STR("#"), STR(""), 10, on_retained_page, &a));
+    ck_assert_uint_eq(a.count, 3);
+    ck_assert(!a.is_last);
+    ck_assert_uint_eq(budget_used(&tenant_memory), 0);
+}
+END_TEST
+
 TCase *test_case_retained(void)
 {
     TCase *t = tcase_create("retained");
@@ -327,6 +354,7 @@ TCase *test_case_retained(void)
     tcase_add_test(t, retained_message_with_a_future_time_is_replaced_and_cleared);
     tcase_add_test(t, late_message_does_not_replace_a_newer_one_of_its_client);
     tcase_add_test(t, very_old_message_replaces_but_creates_nothing);
+    tcase_add_test(t, page_of_large_messages_counts_for_its_tenant);
     tcase_add_test(t, last_write_may_be_a_clear);
     tcase_add_test(t, clear_leaves_no_tombstone_while_an_old_version_is_a_member);
     tcase_add_test(t, late_message_of_an_isolated_node_replaces_no_later_one);
