@@ -28,7 +28,7 @@ struct kv_applied {
     uint64_t syncing;           /* index that the running sync covers */
     struct list link;           /* of home.rows.dirty: the index is not written yet */
     usec_t turn_at;             /* the last turn of the loop in which it applied entries */
-    usec_t slice_end;           /* the net_loop_turn_usec at which it stops in that turn */
+    usec_t turn_usec;           /* how long that took */
     bool is_meta_dirty;         /* the metadata has to be written too */
     bool is_unreported;         /* raft does not know this index yet */
     bool has_effects;           /* the host was given effects of this step */

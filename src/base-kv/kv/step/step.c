@@ -80,19 +80,28 @@ static bool is_urgent_campaign(const struct kv_replica *r)
 }
 
 /* All nodes together can propose faster than one replica applies, for example when gateways with
- * thousands of deep filters leave. So a replica gets a slice of each turn, from its first entry on. */
-static void begin_slice(struct kv_replica *r)
-{
-    if (r->applied.turn_at == kv_loop_now(r->loop))
-        return;
-    r->applied.turn_at = kv_loop_now(r->loop);
-    r->applied.slice_end = net_loop_slice_end(r->loop->net);
-}
-
+ * thousands of deep filters leave. So a replica gets a slice of each turn. Only its own work counts, or a
+ * follower on a busy loop would fall behind. */
 static bool is_slice_over(const struct kv_replica *r)
 {
     return r->applied.turn_at == kv_loop_now(r->loop) &&
-           net_loop_turn_usec(r->loop->net) >= r->applied.slice_end;
+           r->applied.turn_usec >= NET_LOOP_LONG_TURN_USEC;
+}
+
+static void apply_in_slice(struct kv_replica *r, const struct raft_out *out)
+{
+    if (out->apply_count == 0) {
+        kv_apply(r, out);
+        return;
+    }
+
+    if (r->applied.turn_at != kv_loop_now(r->loop)) {
+        r->applied.turn_at = kv_loop_now(r->loop);
+        r->applied.turn_usec = 0;
+    }
+    usec_t began = net_loop_turn_usec(r->loop->net);
+    kv_apply(r, out);
+    r->applied.turn_usec += usec_until(began, net_loop_turn_usec(r->loop->net));
 }
 
 static void arm_raft_timer(struct kv_replica *r)
@@ -125,9 +134,7 @@ static struct kv_step_result step_once(struct kv_replica *r, struct raft_event *
         kv_cut_on_appended(r, kv_propose_on_appended(r, out));
     kv_log_persist(r, &out->persist);
     replica_send(r, out);
-    if (out->apply_count > 0)
-        begin_slice(r);
-    kv_apply(r, out);
+    apply_in_slice(r, out);
     kv_log_fetch(r, out);
     for (size_t i = 0; i < out->snapshot_count; i++) {
         buf_put_varint(&r->events.snapshot_peers, out->snapshot[i]);
@@ -259,7 +266,6 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
     r->id = init->id;
     r->spaces = kv_space_map_dup(&init->spaces);
     r->applied.index = init->applied;
-    r->applied.turn_at = USEC_NEVER;
     r->applied.term = init->applied_term;
     r->snapshot.index = init->snapshot_index;
     r->applied.config = init->config ? raft_config_dup(init->config) : NULL;

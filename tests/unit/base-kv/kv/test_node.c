@@ -690,7 +690,7 @@ static void slow_apply(void *arg, const struct range_apply *in, struct range_out
 {
     test_machine_apply(arg, in, out);
     slow_applied_count++;
-    usec_t until = net_loop_slice_end(slow_machine_loop);
+    usec_t until = net_loop_turn_usec(slow_machine_loop) + NET_LOOP_LONG_TURN_USEC;
     while (net_loop_turn_usec(slow_machine_loop) < until)
         net_loop_expect_output(slow_machine_loop, 1u << 20);
 }
