@@ -21,7 +21,7 @@
 
 /* The members for which the log is not too long yet. */
 struct allowance {
-    bool for_absent, for_answering, for_progressing, for_snapshot;
+    bool for_absent, for_progressing, for_snapshot;
 };
 
 static struct allowance allowance_of(const struct kv_replica *r)
@@ -37,11 +37,20 @@ static struct allowance allowance_of(const struct kv_replica *r)
     return (struct allowance){
         .for_absent = r->log.bytes <= range_bytes / 2 && st.last - st.base <= ABSENT_ENTRIES_MAX &&
                       all.live_bytes <= kv->log_budget_bytes && all.disk_bytes <= room.for_data,
-        .for_answering = is_short,
         /* The size of a range is that of its compressed files. */
         .for_progressing = has_room && r->log.bytes / 2 <= range_bytes + r->recovery.sent_bytes,
         .for_snapshot = has_room || is_short,
     };
+}
+
+/* An estimate. A fast leader writes more than the limit between two compactions, so the whole log would be too
+ * long even for a member that lacks only the last entries. */
+static uint64_t bytes_needed_by(const struct kv_replica *r, const struct raft_peer *p)
+{
+    struct raft_status st = raft_status_get(&r->raft);
+    if (p->match <= st.base || st.last == st.base)
+        return r->log.bytes;
+    return r->log.bytes / (st.last - st.base) * kv_excess(st.last, p->match);
 }
 
 static bool is_allowed(const struct kv_replica *r, const struct raft_peer *p, struct allowance a)
@@ -51,7 +60,8 @@ static bool is_allowed(const struct kv_replica *r, const struct raft_peer *p, st
     /* The receiver of a snapshot acknowledges it only after the end of the stream. */
     bool awaits_ack = p->state == RAFT_PEER_PROBE && p->next == r->recovery.sent_index + 1;
     usec_t progress_at = usec_max(p->match_at, awaits_ack ? r->recovery.sent_at : 0);
-    return a.for_absent || (a.for_answering && is_answering) ||
+    bool needs_little = bytes_needed_by(r, p) < r->loop->kv->conf.limits.log_bytes_max;
+    return a.for_absent || (needs_little && is_answering) ||
            (a.for_progressing && now < progress_at + PROGRESS_USEC);
 }
 
