@@ -12,11 +12,6 @@ int str_cmp(struct str a, struct str b)
     return a.n < b.n ? -1 : a.n > b.n;
 }
 
-bool str_has_prefix(struct str s, struct str prefix)
-{
-    return s.n >= prefix.n && (prefix.n == 0 || memcmp(s.p, prefix.p, prefix.n) == 0);
-}
-
 struct str_owned str_dup(struct str s)
 {
     return (struct str_owned){.p = mem_dup(s.p, s.n), .n = s.n};

@@ -45,7 +45,10 @@ static inline bool str_eq(struct str a, struct str b)
 /* Compares bytes; a prefix comes before the longer string. */
 int str_cmp(struct str a, struct str b);
 
-bool str_has_prefix(struct str s, struct str prefix);
+static inline bool str_has_prefix(struct str s, struct str prefix)
+{
+    return s.n >= prefix.n && (prefix.n == 0 || memcmp(s.p, prefix.p, prefix.n) == 0);
+}
 
 /* Copies s to the heap.  p of the copy is never NULL. */
 struct str_owned str_dup(struct str s) must_use;

@@ -501,7 +501,8 @@ static size_t handle_packets(struct broker_conn *c, const uint8_t *p, size_t n, 
     struct net_stream *s = c->stream;
     bool must_wait = false;
     uint64_t published = c->client.published_total;
-    size_t packet_count = 0, used = 0, charged = 0, chunk_size = broker_limit_read_chunk_size(c);
+    struct broker_input_slice slice = {.began = began};
+    size_t used = 0, charged = 0, chunk_size = broker_limit_read_chunk_size(c);
     const char *foreign = NULL; /* the bytes are of another protocol, which this names */
     if (unlikely(c->state == BROKER_CONN_LOGIN))
         foreign = broker_refusal_check_greeting(c, str_view(p, n));
@@ -543,7 +544,7 @@ static size_t handle_packets(struct broker_conn *c, const uint8_t *p, size_t n, 
         }
         if (used == n || c->is_slowed)
             break;
-        if (unlikely(broker_input_is_slice_over(c, began, ++packet_count, used))) {
+        if (unlikely(broker_input_is_slice_over(c, &slice, &packet, used))) {
             broker_input_yield(c);
             break;
         }

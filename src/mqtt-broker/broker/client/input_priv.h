@@ -7,6 +7,8 @@
 #include "broker/route/target_priv.h"
 
 #define BROKER_INPUT_SLICE_USEC (6 * USEC_MSEC)
+/* A PUBACK takes about as long as a look at the clock. */
+#define BROKER_INPUT_ACKS_PER_CLOCK 32u
 
 /* Tells whether so much output waits for the client that its further packets must not cause answers. */
 bool broker_input_has_unread_answers(struct broker_conn *c);
@@ -18,12 +20,22 @@ bool broker_input_must_pause(struct broker_conn *c, struct str input, usec_t beg
 /* Pauses the stream until a later turn, as the connection has used up its slice of this one. */
 void broker_input_yield(struct broker_conn *c);
 
-/* Tells whether the slice is over, after so many packets and bytes. */
-static inline bool broker_input_is_slice_over(const struct broker_conn *c, usec_t began,
-                                              size_t packet_count, size_t bytes)
+/* The packets of one read. */
+struct broker_input_slice {
+    usec_t began; /* net_loop_turn_usec */
+    size_t packet_count, ack_count;
+};
+
+/* Call it after each packet, with the bytes of all so far. */
+static inline bool broker_input_is_slice_over(const struct broker_conn *c,
+                                              struct broker_input_slice *slice,
+                                              const struct codec_mqtt_packet *packet, size_t bytes)
 {
-    return broker_targets_is_clock_due(c->loop, packet_count, bytes) && c->is_open &&
-           net_loop_turn_usec(c->loop->net) - began >= BROKER_INPUT_SLICE_USEC;
+    bool is_due = packet->type == CODEC_MQTT_PUBACK
+                      ? ++slice->ack_count % BROKER_INPUT_ACKS_PER_CLOCK == 0
+                      : broker_targets_is_clock_due(c->loop, ++slice->packet_count, bytes);
+    return is_due && c->is_open &&
+           net_loop_turn_usec(c->loop->net) - slice->began >= BROKER_INPUT_SLICE_USEC;
 }
 
 static inline bool broker_input_is_put_off(const struct broker_conn *c)

@@ -18,14 +18,6 @@ void broker_output_begin_turn(struct broker_loop *l, struct session_out *out)
         net_timer_set(l->net, &l->deliver.shed_timer, out->now);
 }
 
-struct session_out *broker_output_prepare(struct broker_conn *c)
-{
-    struct session_out *out = &c->loop->deliver.out;
-    broker_output_set_limits(c, out);
-    broker_output_set_stream(c, out);
-    return out;
-}
-
 struct budget *broker_output_tenant_memory(void *arg, struct str tenant)
 {
     struct broker_tenant *t = broker_tenant_find(arg, tenant);

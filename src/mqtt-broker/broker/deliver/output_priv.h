@@ -33,7 +33,13 @@ static inline void broker_output_set_stream(struct broker_conn *c, struct sessio
 }
 
 /* The session_out of the loop, set to write to the output buffer of c. */
-struct session_out *broker_output_prepare(struct broker_conn *c);
+static inline struct session_out *broker_output_prepare(struct broker_conn *c)
+{
+    struct session_out *out = &c->loop->deliver.out;
+    broker_output_set_limits(c, out);
+    broker_output_set_stream(c, out);
+    return out;
+}
 
 /* Call it when a stored message has been written to the output of c. */
 static inline void broker_output_note_stored(struct broker_conn *c, const struct codec_msg *msg)

@@ -54,23 +54,22 @@ static uint64_t node_budget_left(const struct inbox_machine *m, const struct inb
     if (need->disk_max == 0)
         return UINT64_MAX;
 
-    uint64_t used = inbox_machine_disk_bytes(m);
+    uint64_t used = m->queues.disk_bytes;
     if (need->flags & INBOX_FLAG_KEPT_YIELD)
-        used -= inbox_machine_kept_bytes(m);
+        used -= m->queues.kept_bytes;
     if (has_tenant_share(need))
-        used += inbox_machine_key_bytes(m);
+        used += m->queues.key_bytes;
     uint64_t left = usec_min(need->disk_free, usec_until(used, need->disk_max));
     return usec_max(left, overdraft_left(s, need));
 }
 
 /* The limit of a tenant acts on its queues as a smaller budget. */
-static uint64_t budget_left(const struct inbox_machine *m, const struct inbox_session *s,
-                            const struct inbox_need *need)
+static uint64_t budget_left(const struct inbox_session *s, const struct inbox_need *need,
+                            uint64_t left_in_node)
 {
-    uint64_t left = node_budget_left(m, s, need);
     if (need->tenant_bytes_max == 0)
-        return left;
-    return usec_min(left, usec_until(tenant_bytes(s, need), need->tenant_bytes_max));
+        return left_in_node;
+    return usec_min(left_in_node, usec_until(tenant_bytes(s, need), need->tenant_bytes_max));
 }
 
 /* 0 unless s is the queue of a shared subscription. A message that many groups share counts for each of
@@ -131,7 +130,8 @@ static bool is_within_share(const struct inbox_machine *m, const struct inbox_se
     struct inbox_usage own = inbox_queue_usage(s);
     uint64_t key_bytes =
         has_tenant_share(need) ? inbox_long_key_bytes(s->client_len, own.messages) : 0;
-    uint64_t bytes = inbox_queue_bytes(s), left = budget_left(m, s, need);
+    uint64_t left_in_node = node_budget_left(m, s, need);
+    uint64_t bytes = inbox_queue_bytes(s), left = budget_left(s, need, left_in_node);
     if (is_caught_up(s, need, bytes + key_bytes, left))
         return true;
 
@@ -144,7 +144,7 @@ static bool is_within_share(const struct inbox_machine *m, const struct inbox_se
 
     /* The message counts fully here, or one large message would take the room of the smaller users. */
     return groups_bytes(s, need) / GROUPS_DISK_FACTOR + need->size <= left &&
-           tenant_bytes(s, need) / TENANT_DISK_FACTOR + need->size <= node_budget_left(m, s, need);
+           tenant_bytes(s, need) / TENANT_DISK_FACTOR + need->size <= left_in_node;
 }
 
 bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
@@ -156,7 +156,7 @@ bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_sess
 bool inbox_room_needs_overdraft(const struct inbox_machine *m, const struct inbox_session *s,
                                 const struct inbox_need *need)
 {
-    if (!inbox_session_is_connected(s))
+    if (!inbox_session_is_connected(s) || inbox_queue_bytes(s) >= INBOX_CAUGHT_UP_BYTES)
         return false;
 
     struct inbox_need strict = *need;
@@ -279,7 +279,8 @@ static void answer_for_delaying(const struct inbox_machine *m, const struct inbo
     if (!inbox_room_in_budget(m, s, need))
         free_bytes = 0;
     else if (need->disk_max > 0 || need->tenant_bytes_max > 0)
-        free_bytes = usec_min(free_bytes, budget_left(m, s, need) / GRANT_DIVISOR + 1);
+        free_bytes = usec_min(
+            free_bytes, budget_left(s, need, node_budget_left(m, s, need)) / GRANT_DIVISOR + 1);
 
     enum inbox_fill fill = INBOX_FILL_HIGH;
     if (free_bytes == 0)

@@ -203,9 +203,9 @@ void inbox_live_free_if_empty(struct inbox_machine *m, struct inbox_session *s)
     s->live = NULL;
 }
 
-struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s)
+static inline struct inbox_footprint footprint_of(const struct inbox_session *s,
+                                                  struct inbox_usage usage)
 {
-    struct inbox_usage usage = inbox_queue_usage(s);
     struct inbox_footprint f = {.key_bytes = inbox_long_key_bytes(s->client_len, usage.messages)};
     f.disk_bytes = usage.disk_bytes - usage.kept_bytes + f.key_bytes;
     f.name_bytes = usage.messages * inbox_long_name_bytes(s->client_len);
@@ -217,16 +217,20 @@ struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s)
     return f;
 }
 
-void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session *s,
-                             uint64_t factor)
+struct inbox_footprint inbox_queue_footprint(const struct inbox_session *s)
 {
-    struct inbox_usage usage = inbox_queue_usage(s);
+    return footprint_of(s, inbox_queue_usage(s));
+}
+
+static inline void count_usage(struct inbox_machine *m, const struct inbox_session *s,
+                               struct inbox_usage usage, uint64_t factor)
+{
     s->tenant->stat.messages += factor * usage.messages;
     s->tenant->stat.bytes += factor * usage.bytes;
     m->queues.disk_bytes += factor * usage.disk_bytes;
     m->queues.kept_bytes += factor * usage.kept_bytes;
 
-    struct inbox_footprint own = inbox_queue_footprint(s);
+    struct inbox_footprint own = footprint_of(s, usage);
     s->tenant->footprint.disk_bytes += factor * own.disk_bytes;
     s->tenant->footprint.group_bytes += factor * own.group_bytes;
     s->tenant->footprint.key_bytes += factor * own.key_bytes;
@@ -234,6 +238,12 @@ void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session
     s->tenant->footprint.exchange_bytes += factor * own.exchange_bytes;
     s->tenant->footprint.overdrawn_bytes += factor * own.overdrawn_bytes;
     m->queues.key_bytes += factor * own.key_bytes;
+}
+
+void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session *s,
+                             uint64_t factor)
+{
+    count_usage(m, s, inbox_queue_usage(s), factor);
 }
 
 void inbox_queue_set_overdrawn(struct inbox_machine *m, struct inbox_session *s, uint64_t size)
@@ -251,13 +261,13 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
         return;
     uint64_t count = inbox_queue_count(s) + l->qos0_count, bytes = inbox_queue_bytes(s);
     uint64_t own_bytes = bytes > l->shared_bytes ? bytes - l->shared_bytes : 0;
-    inbox_queue_count_usage(m, s, UINT64_MAX);
+    count_usage(m, s, l->counted, UINT64_MAX);
     uint64_t kept_bytes = inbox_kept_bytes(s) + inbox_kept_count(s) * ROW_OVERHEAD;
     l->counted = (struct inbox_usage){count, bytes, own_bytes + count * ROW_OVERHEAD + kept_bytes,
                                       kept_bytes, inbox_dedup_count(l->dedup)};
     if (count == 0)
         s->overdrawn_kib = 0;
-    inbox_queue_count_usage(m, s, 1);
+    count_usage(m, s, l->counted, 1);
     if (count == 0 && l->expiry_ms != USEC_NEVER) {
         l->expiry_ms = USEC_NEVER;
         inbox_session_schedule(m, s);
