@@ -35,6 +35,7 @@ struct insert {
     uint32_t size;
     struct inbox_payload_id payload;
     bool has_payload;      /* the range has it for the current receiver */
+    bool has_room;         /* the budget is known to take it for the current receiver */
     uint64_t expires_ms;   /* 0: never */
     uint64_t pushed_bytes; /* one copy for each owner */
     bool is_shared;
@@ -431,7 +432,7 @@ static uint8_t refuse_or_drop(struct insert *insert, struct inbox_session *s, bo
 static uint8_t admit(struct insert *insert, struct inbox_session *s)
 {
     bool is_over_limit = !is_within_limits(insert, s, inbox_queue_count(s), /*is_qos0=*/false);
-    if (!is_over_limit && is_within_budget(insert, s))
+    if (!is_over_limit && (insert->has_room || is_within_budget(insert, s)))
         return INBOX_OK;
     bool would_refuse = inbox_room_refuses(s, insert->fields.flags, is_over_limit);
     return refuse_or_drop(insert, s, would_refuse,
@@ -703,7 +704,10 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
 
     (void)inbox_live_wake(s);
     struct inbox_need need = need_of(insert);
-    if (inbox_room_needs_overdraft(m, s, &need))
+    enum inbox_room room =
+        inbox_session_is_connected(s) ? inbox_room_of_connected(m, s, &need) : INBOX_ROOM_NONE;
+    insert->has_room = room == INBOX_ROOM_IN_BUDGET;
+    if (room == INBOX_ROOM_AS_OVERDRAFT)
         inbox_queue_set_overdrawn(m, s, insert->size);
 
     uint8_t outcome = is_group      ? store_for_group(insert, s, r)

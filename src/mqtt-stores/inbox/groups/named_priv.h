@@ -60,9 +60,11 @@ void inbox_apply_remove(struct inbox_apply_ctx *st, struct str fields);
 /* For any session. */
 bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
                           const struct inbox_need *need);
-/* Tells whether the budget takes the message only because the client is connected and has caught up. */
-bool inbox_room_needs_overdraft(const struct inbox_machine *m, const struct inbox_session *s,
-                                const struct inbox_need *need);
+/* AS_OVERDRAFT: the budget takes the message only because the client has caught up. */
+enum inbox_room { INBOX_ROOM_NONE, INBOX_ROOM_IN_BUDGET, INBOX_ROOM_AS_OVERDRAFT };
+enum inbox_room inbox_room_of_connected(const struct inbox_machine *m,
+                                        const struct inbox_session *s,
+                                        const struct inbox_need *need);
 /* Tells whether a full session or shared subscription refuses a message instead of dropping it. */
 bool inbox_room_refuses(const struct inbox_session *s, uint64_t flags, bool is_over_limit);
 /* Gives up kept messages until it fits. False: it does not. */

@@ -153,15 +153,15 @@ bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_sess
     return is_within_share(m, s, need, INBOX_DISK_FACTOR);
 }
 
-bool inbox_room_needs_overdraft(const struct inbox_machine *m, const struct inbox_session *s,
-                                const struct inbox_need *need)
+enum inbox_room inbox_room_of_connected(const struct inbox_machine *m,
+                                        const struct inbox_session *s,
+                                        const struct inbox_need *need)
 {
-    if (!inbox_session_is_connected(s) || inbox_queue_bytes(s) >= INBOX_CAUGHT_UP_BYTES)
-        return false;
-
     struct inbox_need strict = *need;
     strict.flags |= INBOX_FLAG_OVERDRAWN;
-    return !inbox_room_in_budget(m, s, &strict) && inbox_room_in_budget(m, s, need);
+    if (inbox_room_in_budget(m, s, &strict))
+        return INBOX_ROOM_IN_BUDGET;
+    return inbox_room_in_budget(m, s, need) ? INBOX_ROOM_AS_OVERDRAFT : INBOX_ROOM_NONE;
 }
 
 bool inbox_room_refuses(const struct inbox_session *s, uint64_t flags, bool is_over_limit)
