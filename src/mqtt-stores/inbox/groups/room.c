@@ -54,11 +54,11 @@ static uint64_t node_budget_left(const struct inbox_machine *m, const struct inb
     if (need->disk_max == 0)
         return UINT64_MAX;
 
-    uint64_t used = m->queues.disk_bytes;
+    uint64_t used = inbox_machine_disk_bytes(m);
     if (need->flags & INBOX_FLAG_KEPT_YIELD)
-        used -= m->queues.kept_bytes;
+        used -= inbox_machine_kept_bytes(m);
     if (has_tenant_share(need))
-        used += m->queues.key_bytes;
+        used += inbox_machine_key_bytes(m);
     uint64_t left = usec_min(need->disk_free, usec_until(used, need->disk_max));
     return usec_max(left, overdraft_left(s, need));
 }
