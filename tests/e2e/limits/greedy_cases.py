@@ -1,8 +1,8 @@
 """One client or stranger that takes as much memory or time as it can. tests/greedy searches for further ones.
 SPDX-License-Identifier: Apache-2.0"""
 import collections
-import itertools
 import contextlib
+import itertools
 import os
 import select
 import signal
