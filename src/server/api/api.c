@@ -185,6 +185,7 @@ int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX], struct a
         api_free(api);
         return err_trace(r);
     }
+    api_tenant_metrics_open(api);
     api_history_open(api);
     api_alarm_history_open(api);
     api_peer_open(api, serve);
@@ -198,6 +199,7 @@ struct api *api_free(struct api *api)
         return NULL;
     api_peer_close(api);
     net_timer_del(api->conf.loop, &api->salvage_timer);
+    api_tenant_metrics_close(api);
     api_history_close(api);
     api_alarm_history_close(api);
     api_traces_close(api);

@@ -1,6 +1,7 @@
 """One client or stranger that takes as much memory or time as it can. tests/greedy searches for further ones.
 SPDX-License-Identifier: Apache-2.0"""
 import collections
+import concurrent.futures
 import contextlib
 import itertools
 import os
@@ -363,6 +364,19 @@ def test_pages_of_large_retained_messages_count(w):
 
 def test_pages_of_large_retained_messages_leave_a_large_budget_free(w):
     assert_pages_stay_small(w, "4G", 30000)
+
+
+def test_overlapping_scrapes_of_thousands_of_tenants_are_complete(w):
+    """Two Prometheus servers ask at once, and the 22 MB of text take several turns."""
+    names = ["tenant%d" % i for i in range(4000)]
+    n, _ = metrics_node(w, "tenants : { %s };\n" % " ".join("%s : { };" % name for name in names))
+    with concurrent.futures.ThreadPoolExecutor(2) as pool:
+        answers = list(pool.map(lambda _: api_request(n.api, "GET", "/metrics", READ), range(6)))
+
+    for status, series in answers:
+        assert_equal(status, 200)
+        assert_equal(series.count('mqtt_connect_count_total{tenantId="tenant'), len(names))
+        assert "\nbilrost_scrub_overdue " in series
 
 
 def test_top_lists_few_clients_with_long_identifiers(w):

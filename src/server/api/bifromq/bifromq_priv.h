@@ -7,6 +7,7 @@
 #pragma once
 
 #include "api/core/core_priv.h"
+#include "telemetry/metric.h"
 
 /* ---- request.c ---- */
 
@@ -23,8 +24,12 @@ void api_bifromq_translate(struct api_request *req, struct api_answer *answer, s
 
 /* ---- metrics.c ---- */
 
-/* Appends the series of all tenants, ours and those of BifroMQ. */
 struct broker_tenant_metrics;
-void api_bifromq_put_metrics(struct api *api, struct broker_tenant_metrics *all, struct buf *out);
+/* Extends the maxima to the previous period. Call it once for each text. */
+void api_bifromq_peaks_include(struct api *api, struct broker_tenant_metrics *all);
+/* Appends the series of one metric for all tenants, ours and those of BifroMQ. */
+void api_bifromq_put_metric(const struct api *api, const struct broker_tenant_metrics *all,
+                            enum telemetry_metric_id id, struct buf *out);
+void api_bifromq_put_node_metrics(const struct api *api, struct buf *out);
 /* Accepts NULL. */
 void api_bifromq_peaks_free(struct api_bifromq_peaks *peaks);

@@ -37,7 +37,7 @@ static void period_begin(struct api *api, const struct broker_tenant_metrics *al
     broker_metrics_clear_max(api->conf.broker);
 }
 
-static void peaks_include(struct api *api, struct broker_tenant_metrics *all)
+void api_bifromq_peaks_include(struct api *api, struct broker_tenant_metrics *all)
 {
     if (!api->peaks)
         api->peaks = mem_new(sizeof *api->peaks);
@@ -136,15 +136,17 @@ static void metric_put(struct family *f, enum telemetry_metric_id id)
     }
 }
 
-void api_bifromq_put_metrics(struct api *api, struct broker_tenant_metrics *all, struct buf *out)
+void api_bifromq_put_metric(const struct api *api, const struct broker_tenant_metrics *all,
+                            enum telemetry_metric_id id, struct buf *out)
 {
-    peaks_include(api, all);
-
     struct family f = {.all = all, .env = api->conf.env, .out = out};
-    for (int id = 0; id < TELEMETRY_METRIC_COUNT; id++)
-        metric_put(&f, (enum telemetry_metric_id)id);
+    metric_put(&f, id);
+    buf_deinit(&f.name);
+}
 
-    f.name.n = 0;
+void api_bifromq_put_node_metrics(const struct api *api, struct buf *out)
+{
+    struct family f = {.env = api->conf.env, .out = out};
     buf_put_str(&f.name, STR("mqtt_server_connection_gauge"));
     header_put(&f, "", "gauge", "connected clients of all tenants");
     buf_printf(out, "%.*s{", STR_ARG(buf_str(&f.name)));

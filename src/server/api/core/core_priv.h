@@ -60,6 +60,7 @@ struct api {
     struct api_timed_backup *timed_backup;
     uint64_t backup_saved_sec; /* without a cluster: of the last backup, since 1970; 0: none */
     struct api_bifromq_peaks *peaks; /* NULL: none were needed */
+    struct api_tenant_metrics *tenant_metrics;
     struct api_history *history;
     struct api_alarm_history *alarm_history;
     struct api_connector_hosts *connector_hosts;

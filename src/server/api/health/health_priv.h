@@ -44,6 +44,17 @@ bool api_alarm_history_current(const struct api *api, struct alarm_list *out);
 
 void api_put_alarm_metrics(const struct api *api, struct buf *b);
 
+/* ---- tenant_metrics.c ---- */
+
+struct stores_tenant_usage;
+
+void api_tenant_metrics_open(struct api *api);
+void api_tenant_metrics_close(struct api *api);
+/* Answers a scrape in a later turn, and ends its deadline. `usage` has what the stores keep for the first
+ * tenants. Takes node_text, the rest of the answer. */
+void api_tenant_metrics_reply(struct api_request *req, const struct stores_tenant_usage *usage,
+                              size_t usage_count, struct buf *node_text);
+
 /* ---- failing.c ---- */
 
 /* The failures of clients at all nodes.  Begin with zeros. */

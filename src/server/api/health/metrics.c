@@ -278,28 +278,15 @@ static bool end_if_abandoned(struct metrics_request *m)
     return true;
 }
 
-static void put_mqtt_metrics(struct api *api, const struct stores_tenant_usage *usage, size_t count,
-                             struct buf *b)
-{
-    struct broker_tenant_metrics all = broker_metrics_read(api->conf.broker, usage, count);
-    if (api->conf.speaks_bifromq) {
-        api_bifromq_put_metrics(api, &all, b);
-    } else {
-        for (int id = 0; id < TELEMETRY_METRIC_COUNT; id++)
-            telemetry_metric_format((enum telemetry_metric_id)id, all.name, all.value, all.count,
-                                    b);
-    }
-    broker_tenant_metrics_deinit(&all);
-    broker_event_metrics_format(api->conf.broker, b);
-}
-
 /* usage: the stored totals of each tenant; NULL: unknown. */
 static void reply_metrics(struct metrics_request *m, const struct stores_tenant_usage *usage)
 {
     struct api_request *req = m->scrape;
     const struct api_conf *c = &req->api->conf;
     struct buf b = {0};
-    put_mqtt_metrics(req->api, usage, usage ? m->tenant_count : 0, &b);
+    if (c->speaks_bifromq)
+        api_bifromq_put_node_metrics(req->api, &b);
+    broker_event_metrics_format(c->broker, &b);
     put_condition_metrics(req->api, m->has_queue_age ? &m->queue_age_usec : NULL, &b);
     put_metric_header(&b, "bilrost_build_info", "always 1; the labels are version and commit",
                       "gauge");
@@ -334,9 +321,8 @@ static void reply_metrics(struct metrics_request *m, const struct stores_tenant_
     if (c->kv)
         put_kv_metrics(c->kv, &b);
     put_damage_metrics(c, &b);
-    api_reply(req, 200, "text/plain; version=0.0.4", buf_str(&b));
+    api_tenant_metrics_reply(req, usage, usage ? m->tenant_count : 0, &b);
     m->scrape = NULL;
-    buf_deinit(&b);
 }
 
 static void on_deadline(void *arg, usec_t now)
