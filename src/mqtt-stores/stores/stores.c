@@ -161,11 +161,11 @@ static int table_open(struct stores *s, enum stores_table table, const struct kv
     return err_trace(r);
 }
 
-/* Registers the four replicated state machines with kv. */
 /* A merge of LevelDB holds a row of each file in memory, which is 150 MiB with images of 8 MiB. Ordinary
  * messages stay in LevelDB, because a start reads them all. */
 #define RETAINED_VALUE_BYTES_MIN (64u << 10)
 
+/* Registers the four replicated state machines with kv. */
 static int tables_open(struct stores *s)
 {
     static const struct retain_conf retain;
