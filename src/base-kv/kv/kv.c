@@ -200,7 +200,6 @@ static int open_state(struct kv_store *s)
         .log = kv->conf.log,
         .before_write = sync_log_before_rows,
         .has_value_files = s->conf.has_value_files ? has_value_files : NULL,
-        .value_bytes_min = s->conf.value_bytes_min,
         .done = kv_state_done,
         .arg = s,
     };

@@ -97,7 +97,7 @@ uint64_t engine_value_tail_end(struct value_table *t)
 bool engine_value_belongs_in_file(const struct value_table *t, const struct engine_change *c)
 {
     struct value_pointer p;
-    if (c->value.n < engine_value_bytes_min(&t->conf))
+    if (c->value.n < ENGINE_VALUE_BYTES_MIN)
         return engine_value_pointer_of(c->key, c->value, &p); /* readers would take it for one */
     return c->key.p[0] == TAG_DATA && engine_has_value_files(&t->conf);
 }
