@@ -74,31 +74,30 @@ static void first_scrape_answer(struct list *scrapes, int status, struct str tex
     mem_free(s);
 }
 
-static void step(struct api_tenant_metrics *t)
+static void text_write_slice(struct api_tenant_metrics *t)
 {
-    if (list_empty(&t->served)) {
+    struct net_loop *loop = t->api->conf.loop;
+    usec_t slice_end = net_loop_slice_end(loop);
+    if (list_empty(&t->served))
         text_begin(t);
-    } else if (t->next_id < TELEMETRY_METRIC_COUNT) {
+    while (t->next_id < TELEMETRY_METRIC_COUNT && net_loop_turn_usec(loop) < slice_end)
         metric_write(t);
-    } else {
+}
+
+/* Answers one scrape in a turn. The server notices only with a write that a client has given up, and many
+ * such answers at once would displace the one that a client waits for. */
+static void on_timer(void *arg, usec_t now)
+{
+    struct api_tenant_metrics *t = arg;
+    text_write_slice(t);
+    if (t->next_id == TELEMETRY_METRIC_COUNT) {
         first_scrape_answer(&t->served, 200, buf_str(&t->text));
         if (list_empty(&t->served))
             text_end(t);
     }
-}
 
-static void on_timer(void *arg, usec_t now)
-{
-    struct api_tenant_metrics *t = arg;
-    struct net_loop *loop = t->api->conf.loop;
-    usec_t slice_end = net_loop_slice_end(loop);
-    while (!list_empty(&t->served) || !list_empty(&t->waiting)) {
-        if (net_loop_turn_usec(loop) >= slice_end) {
-            net_timer_set(loop, &t->timer, now + 1);
-            return;
-        }
-        step(t);
-    }
+    if (!list_empty(&t->served) || !list_empty(&t->waiting))
+        net_timer_set(t->api->conf.loop, &t->timer, now + 1);
 }
 
 void api_tenant_metrics_reply(struct api_request *req, const struct stores_tenant_usage *usage,
