@@ -63,14 +63,27 @@ static void value_put(struct buf *out, unsigned write, unsigned key)
 {
     uint64_t hash = hash_u64(w.seed << 32 | write << 8 | key);
     if (hash % 16 == 0 && write > STEPS / 8) {
-        engine_value_pointer_put(out, &(struct value_pointer){(uint64_t)1 << 32, write, key});
+        engine_value_pointer_put(
+            out, &(struct value_pointer){(uint64_t)1 << 32, write, key, .plain_bytes = key % 2});
         return;
     }
+    uint64_t word_count = hash >> 63 ? UINT64_MAX : 1 + key; /* few words, as in a text, compress */
     for (uint64_t i = hash / 16 % (VALUE_BYTES_MAX / 8); i > 0; i--)
-        buf_put_u64(out, hash_u64(hash + i));
+        buf_put_u64(out, hash_u64(hash + i % word_count));
 }
 
-/* Returns the bytes of the values. */
+static size_t stored_bytes(struct str value)
+{
+    struct buf compressed = {0};
+    bool is_compressed = value_table_of(w.table)->conf.compresses_values &&
+                         value.n >= ENGINE_VALUE_BYTES_MIN &&
+                         engine_value_compress(value, &compressed);
+    size_t bytes = is_compressed ? compressed.n : value.n;
+    buf_deinit(&compressed);
+    return VALUE_HEAD_BYTES + bytes;
+}
+
+/* Returns the bytes that the values need in files. */
 static uint64_t check_rows(const void *snap, unsigned at)
 {
     const struct engine_table_ops *ops = w.table->ops;
@@ -85,9 +98,10 @@ static uint64_t check_rows(const void *snap, unsigned at)
         check(r == 0 && str_eq(row.key, key_of(key)));
         want.n = 0;
         value_put(&want, w.model[at][key], key);
+        check(row.value.n == want.n);
         r = engine_value_is_unread(row.value) ? ops->load(c, &row) : 0;
         check(r == 0 ? str_eq(row.value, buf_str(&want)) : w.is_lost[key]);
-        bytes += want.n + VALUE_HEAD_BYTES;
+        bytes += stored_bytes(buf_str(&want));
         r = ops->step(c, false, &row);
     }
     check(r == ENGINE_STATE_E_NONE || (r == 0 && row.key.p[0] != TAG_DATA));
@@ -237,7 +251,8 @@ static void open_table(void)
                                      .fs = {&w.ops, engine_fs_mem_fs(w.disk).arg},
                                      .write_buffer_bytes = 64 << 20,
                                      .is_inline = true,
-                                     .has_value_files = has_files};
+                                     .has_value_files = has_files,
+                                     .compresses_values = w.seed % 2 == 0};
     struct buf text = {0};
     unsigned count = 0;
     w.is_failing = false;

@@ -75,6 +75,8 @@ struct engine_state_conf {
     /* Tells on any thread whether large values may go to files that older versions cannot read (VALUES.md).
      * NULL: never, and existing files are only read. */
     bool (*has_value_files)(void *arg);
+    uint32_t value_bytes_min; /* smaller values stay in LevelDB; 0: 512 */
+    bool compresses_values;   /* in value files */
     void (*done)(void *arg, const struct engine_state_done *done,
                  size_t count); /* as in engine/log.h */
     void *arg;

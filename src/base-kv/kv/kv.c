@@ -200,6 +200,8 @@ static int open_state(struct kv_store *s)
         .log = kv->conf.log,
         .before_write = sync_log_before_rows,
         .has_value_files = s->conf.has_value_files ? has_value_files : NULL,
+        .value_bytes_min = s->conf.value_bytes_min,
+        .compresses_values = s->conf.compresses_values,
         .done = kv_state_done,
         .arg = s,
     };

@@ -169,6 +169,8 @@ struct kv_store_conf {
     const _Atomic bool *is_upgrading;
     /* While true, large values are kept beside LevelDB. That suits rows that a start does not read. NULL: never. */
     const _Atomic bool *has_value_files;
+    uint32_t value_bytes_min; /* both as in engine/state.h */
+    bool compresses_values;
     /* Enables kv_safe_time_get. A proposal is then answered only when every node that may read its
      * local machines has applied it. This costs one ReadIndex to each leader 20 times a second, or
      * 3 times when idle. */

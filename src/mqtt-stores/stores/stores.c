@@ -161,6 +161,10 @@ static int table_open(struct stores *s, enum stores_table table, const struct kv
     return err_trace(r);
 }
 
+/* A merge of LevelDB holds a row of each file in memory, which is 150 MiB with images of 8 MiB. Ordinary
+ * messages stay in LevelDB, because a start reads them all. */
+#define RETAINED_VALUE_BYTES_MIN (64u << 10)
+
 /* Registers the four replicated state machines with kv. */
 static int tables_open(struct stores *s)
 {
@@ -199,6 +203,9 @@ static int tables_open(struct stores *s)
                                  .machine_conf = (void *)(uintptr_t)&retain,
                                  .is_sharded = true,
                                  .is_upgrading = &s->has_coarse_splits,
+                                 .has_value_files = &s->has_retained_value_files,
+                                 .value_bytes_min = RETAINED_VALUE_BYTES_MIN,
+                                 .compresses_values = true,
                                  .host = {.arg = s, .ready = stores_census_on_retain_ready},
                                  .voter_count = c->retain_voter_count,
                                  .learner_count = -1},
@@ -224,7 +231,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
     s->conf = *conf;
     s->has_coarse_splits = conf->has_old_format;
     s->keeps_copies = conf->has_old_format;
-    s->has_value_files = !conf->has_old_format;
+    s->has_value_files = s->has_retained_value_files = !conf->has_old_format;
     s->format = conf->has_old_format ? FORMAT_FIRST : FORMAT_NEWEST;
     if (s->conf.timeout_usec == 0)
         s->conf.timeout_usec = CONTACT_OPERATION_USEC;

@@ -306,7 +306,8 @@ static void adapt_hold_bytes(struct engine_state *s, uint64_t merged_bytes)
 {
     const struct engine_merge *m = &s->merge;
     bool is_one_way = m->put_count / 8 >= m->del_count || m->del_count / 8 >= m->put_count;
-    bool is_large = merged_bytes > (m->put_count + m->del_count) * ENGINE_VALUE_BYTES_MIN / 2;
+    bool is_large =
+        merged_bytes > (m->put_count + m->del_count) * engine_value_bytes_min(&s->conf) / 2;
     uint64_t one_way =
         is_large && engine_has_value_files(&s->conf) ? HOLD_BYTES_VALUES : HOLD_BYTES_ONE_WAY;
     uint64_t bytes = is_one_way ? one_way : 2 * atomic_load(&s->hold_bytes);

@@ -68,10 +68,11 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
 {
     leveldb::WriteBatch w;
     engine_level_compactor::written written = {};
-    bool has_value_files = engine_has_value_files(&of(t)->conf);
+    bool has_small_rows = engine_has_value_files(&of(t)->conf) &&
+                          engine_value_bytes_min(&of(t)->conf) <= ENGINE_VALUE_BYTES_MIN;
     for (size_t i = 0; i < count; i++) {
         if (!change[i].is_new)
-            of(t)->compactor->replaces(slice(change[i].key), &w, has_value_files);
+            of(t)->compactor->replaces(slice(change[i].key), &w, has_small_rows);
         written.add(change[i]);
         if (change[i].is_del)
             w.Delete(slice(change[i].key));

@@ -86,7 +86,7 @@ void engine_level_compactor::load_samples()
 /* A deletion does not say how large its row is, so some rows are read: fewer of a large write, and more
  * of large rows. Their distance is random, as the kinds of rows repeat in patterns. */
 void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch,
-                                      bool has_value_files)
+                                      bool has_small_rows)
 {
     /* Thousands of small rows may pass between two reads, and the long keys among them must not. */
     if (key.size() > LONG_KEY_BYTES)
@@ -102,7 +102,7 @@ void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteB
     uint64_t bytes = db_->Get(options, key, &value).ok() ? key.size() + value.size() : 0;
     end_read(begun);
     /* LevelDB merges a file after 100 reads in vain. Beside value files, only rows of an older format are large. */
-    bool is_small = has_value_files && value.size() < ENGINE_VALUE_BYTES_MIN;
+    bool is_small = has_small_rows && value.size() < ENGINE_VALUE_BYTES_MIN;
     small_distance_ =
         is_small ? std::min(small_distance_ + READ_DISTANCE / 2, SMALL_READ_DISTANCE) : 0;
     uint64_t distance =

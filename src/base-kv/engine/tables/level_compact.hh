@@ -55,7 +55,7 @@ class engine_level_compactor final
 
     /* For the thread that writes. Call `replaces` for each row that the batch deletes or may overwrite,
      * and `wrote` after the write; it may wait (C5). */
-    void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch, bool has_value_files);
+    void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch, bool has_small_rows);
     void wrote(const written &write);
     const leveldb::Snapshot *snapshot();
 

@@ -21,7 +21,7 @@ extern "C" {
 #define TAG_META 'm'
 #define TAG_STORE 's'
 
-#define ENGINE_VALUE_BYTES_MIN 512u /* smaller values stay in LevelDB */
+#define ENGINE_VALUE_BYTES_MIN 512u /* the default of value_bytes_min */
 
 struct engine_table;
 struct engine_cursor;
@@ -90,6 +90,11 @@ uint32_t engine_values_file_of_finding(struct str what);
 /* Reads the values that the keys from lo to before hi have in this file. */
 bool engine_values_are_readable(struct engine_table *table, uint32_t file, struct str lo,
                                 struct str hi);
+
+static inline size_t engine_value_bytes_min(const struct engine_state_conf *conf)
+{
+    return conf->value_bytes_min > 0 ? conf->value_bytes_min : ENGINE_VALUE_BYTES_MIN;
+}
 
 static inline bool engine_has_value_files(const struct engine_state_conf *conf)
 {

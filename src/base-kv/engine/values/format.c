@@ -31,17 +31,21 @@ void engine_value_pointer_put(struct buf *out, const struct value_pointer *p)
     buf_put_u64(out, MAGIC);
     buf_put_u64(out, p->position);
     engine_value_head_put(out, p);
+    if (p->plain_bytes > 0)
+        buf_put_u32(out, p->plain_bytes);
 }
 
 bool engine_value_pointer_of(struct str key, struct str stored, struct value_pointer *out)
 {
-    if (stored.n != VALUE_POINTER_BYTES || key.p[0] != TAG_DATA)
+    bool is_compressed = stored.n == VALUE_POINTER_BYTES_COMPRESSED;
+    if ((stored.n != VALUE_POINTER_BYTES && !is_compressed) || key.p[0] != TAG_DATA)
         return false;
     struct codec_cursor c = codec_cursor_of(stored);
     uint64_t magic = codec_cursor_u64(&c);
     out->position = codec_cursor_u64(&c);
     out->bytes = codec_cursor_u32(&c);
     out->crc = codec_cursor_u32(&c);
+    out->plain_bytes = is_compressed ? codec_cursor_u32(&c) : 0;
     return magic == MAGIC;
 }
 

@@ -25,9 +25,22 @@ static int open_file(struct value_reader *r, uint32_t number)
     return fs.ops->open(fs.arg, path, r->how, &r->file);
 }
 
-int engine_value_read(struct value_reader *r, const struct value_pointer *p, struct buf *out)
+/* Describes the damage in the reader. `result` is that of the read, or 0. */
+static int note_damage(struct value_reader *r, const struct value_pointer *p, int64_t result)
 {
     char path[VALUE_PATH_BYTES];
+    engine_value_path(r->table, r->number, path);
+    if (result == -ENOENT)
+        snprintf(r->what, sizeof r->what, "%.250s: the file is missing", path);
+    else
+        snprintf(r->what, sizeof r->what, "%.250s: the block at byte %u %s", path,
+                 (uint32_t)p->position + VALUE_HEAD_BYTES,
+                 result < 0 ? "cannot be read" : "is damaged");
+    return -EBADMSG;
+}
+
+static int read_stored(struct value_reader *r, const struct value_pointer *p, struct buf *out)
+{
     uint32_t offset = (uint32_t)p->position + VALUE_HEAD_BYTES;
     uint8_t *to = buf_reserve(out, p->bytes);
     int64_t n = open_file(r, value_file_number(p->position));
@@ -40,13 +53,20 @@ int engine_value_read(struct value_reader *r, const struct value_pointer *p, str
     if (n < 0 && n != -EIO &&
         n != -ENOENT) /* as without a free descriptor: the value may be sound */
         return err_trace((int)n);
-    engine_value_path(r->table, r->number, path);
-    if (n == -ENOENT)
-        snprintf(r->what, sizeof r->what, "%.250s: the file is missing", path);
-    else
-        snprintf(r->what, sizeof r->what, "%.250s: the block at byte %u %s", path, offset,
-                 n < 0 ? "cannot be read" : "is damaged");
-    return -EBADMSG;
+    return note_damage(r, p, n);
+}
+
+int engine_value_read(struct value_reader *r, const struct value_pointer *p, struct buf *out)
+{
+    if (p->plain_bytes == 0)
+        return read_stored(r, p, out);
+
+    struct buf compressed = {0};
+    int e = read_stored(r, p, &compressed);
+    if (e == 0 && !engine_value_expand(buf_str(&compressed), p->plain_bytes, out))
+        e = note_damage(r, p, 0);
+    buf_deinit(&compressed);
+    return e;
 }
 
 static void prefetch_span(struct value_reader *r, uint64_t from, uint64_t to)

@@ -167,11 +167,14 @@ static int write_moves(struct round *r)
     if (engine_value_free_bytes(r->t) < 2 * r->moves.n) /* another program fills the disk */
         return -ENOSPC;
     struct engine_change *change = mem_alloc((r->move_count + 1) * sizeof *change);
+    struct buf pointers = {0};
     pthread_mutex_lock(&r->t->write_mutex);
     int64_t count = list_moves(r, change);
-    int e = count > 0 ? engine_value_write(r->t, change, (size_t)count, false) : (int)count;
+    int e =
+        count > 0 ? engine_value_write(r->t, change, (size_t)count, false, &pointers) : (int)count;
     pthread_mutex_unlock(&r->t->write_mutex);
     r->moves.n = r->move_count = 0;
+    buf_deinit(&pointers);
     mem_free(change);
     return err_trace(e);
 }
@@ -185,7 +188,7 @@ static int move_value(void *arg, struct str key, const struct value_pointer *p)
         return 0;
     buf_put_sized(&r->moves, key);
     buf_put_u64(&r->moves, p->position);
-    buf_put_varint(&r->moves, p->bytes);
+    buf_put_varint(&r->moves, value_length(p));
     int e = engine_value_read(&r->reader, p, &r->moves);
     if (e == -EBADMSG) { /* the file stays until the repair has replaced this row */
         r->moves.n = at;

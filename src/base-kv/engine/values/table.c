@@ -14,7 +14,7 @@ struct cursor {
     unsigned prefetched_count;
 };
 
-/* Tells the reclaimer what may have died, once a census can see it. */
+/* Tells the reclaimer what may have died, once a census can see it. The changes are those of the index. */
 static void note_changes(struct value_table *t, const struct engine_change *change, size_t count)
 {
     uint64_t deleted = 0, replaced = 0, added = 0;
@@ -22,10 +22,11 @@ static void note_changes(struct value_table *t, const struct engine_change *chan
     for (const struct engine_change *c = change; c < change + count; c++) {
         deleted += c->key.p[0] == TAG_DATA && c->is_del;
         replaced += c->key.p[0] == TAG_DATA && !c->is_new;
-        if (!engine_value_belongs_in_file(t, c))
+        struct value_pointer p;
+        if (!engine_value_pointer_of(c->key, c->value, &p))
             continue;
-        added += c->value.n;
-        engine_value_samples_add(t, &t->fresh, c->key, c->value.n);
+        added += p.bytes;
+        engine_value_samples_add(t, &t->fresh, c->key, p.bytes);
     }
     pthread_mutex_unlock(&t->mutex);
     t->reclaimer.deleted_rows += deleted;
@@ -41,14 +42,16 @@ static int table_write(struct engine_table *table, const struct engine_change *c
     while (small < count && !engine_value_belongs_in_file(t, &change[small]))
         small++;
     struct engine_change *copy = small < count ? mem_dup(change, count * sizeof *change) : NULL;
+    struct buf pointers = {0};
     pthread_mutex_lock(&t->write_mutex);
     int r = t->error;
     if (r == 0)
-        r = copy != NULL ? engine_value_write(t, copy, count, is_synced)
+        r = copy != NULL ? engine_value_write(t, copy, count, is_synced, &pointers)
                          : t->index->ops->write(t->index, change, count, is_synced);
     if (count > 0 && t->bytes > 0)
-        note_changes(t, change, count);
+        note_changes(t, copy != NULL ? copy : change, count);
     pthread_mutex_unlock(&t->write_mutex);
+    buf_deinit(&pointers);
     mem_free(copy);
     return err_trace(r);
 }
@@ -139,7 +142,7 @@ static struct engine_cursor *table_cursor(struct engine_table *table, const void
 static int arrive(struct cursor *c, int result, struct engine_row *row)
 {
     if (result == 0 && engine_value_pointer_of(row->key, row->value, &c->pointer))
-        row->value = (struct str){NULL, c->pointer.bytes};
+        row->value = (struct str){NULL, value_length(&c->pointer)};
     return result;
 }
 

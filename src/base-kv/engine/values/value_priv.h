@@ -13,13 +13,21 @@
 
 #define VALUE_HEAD_BYTES 8u
 #define VALUE_POINTER_BYTES 24u
+#define VALUE_POINTER_BYTES_COMPRESSED 28u
 #define VALUE_PATH_BYTES 4096u
 
 /* A position has the number of a file in its upper half, and an offset in the lower one. */
 struct value_pointer {
-    uint64_t position; /* of the head */
-    uint32_t bytes, crc;
+    uint64_t position;    /* of the head */
+    uint32_t bytes, crc;  /* of what the file has */
+    uint32_t plain_bytes; /* of a compressed value; otherwise 0 */
 };
+
+/* The length of the value for its reader. */
+static inline uint32_t value_length(const struct value_pointer *p)
+{
+    return p->plain_bytes > 0 ? p->plain_bytes : p->bytes;
+}
 
 static inline uint32_t value_file_number(uint64_t position)
 {
@@ -98,6 +106,12 @@ void engine_value_path(const struct value_table *t, uint32_t number, char out[VA
 /* 0: it is another file. */
 uint32_t engine_value_number_of_name(const char *name);
 
+/* compress.c */
+/* Replaces the content of `out`. False: the value would not shrink enough. */
+bool engine_value_compress(struct str value, struct buf *out);
+/* Appends the value. False: these are not the compressed `plain_bytes`. */
+must_use bool engine_value_expand(struct str compressed, size_t plain_bytes, struct buf *out);
+
 /* files.c */
 must_use int engine_value_files_load(struct value_table *t);
 void engine_value_files_grow(struct value_table *t, uint64_t end);
@@ -112,9 +126,10 @@ void engine_value_pin_del(struct value_table *t, struct value_pin *pin);
 void engine_value_files_remove_retired(struct value_table *t);
 
 /* write.c */
-/* With write_mutex. Reorders the changes, and replaces their large values by pointers. */
+/* With write_mutex. Reorders the changes, and replaces their large values by pointers, which lie in
+ * the empty `pointers`. */
 must_use int engine_value_write(struct value_table *t, struct engine_change *change, size_t count,
-                                bool is_synced);
+                                bool is_synced, struct buf *pointers);
 bool engine_value_belongs_in_file(const struct value_table *t, const struct engine_change *c);
 must_use int engine_value_tail_sync(void *table);
 /* Later values go to a file with a higher number. */

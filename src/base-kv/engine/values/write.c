@@ -97,7 +97,7 @@ uint64_t engine_value_tail_end(struct value_table *t)
 bool engine_value_belongs_in_file(const struct value_table *t, const struct engine_change *c)
 {
     struct value_pointer p;
-    if (c->value.n < ENGINE_VALUE_BYTES_MIN)
+    if (c->value.n < engine_value_bytes_min(&t->conf))
         return engine_value_pointer_of(c->key, c->value, &p); /* readers would take it for one */
     return c->key.p[0] == TAG_DATA && engine_has_value_files(&t->conf);
 }
@@ -107,26 +107,44 @@ static int by_key(const void *a, const void *b)
     return str_cmp(((const struct engine_change *)a)->key, ((const struct engine_change *)b)->key);
 }
 
-int engine_value_write(struct value_table *t, struct engine_change *change, size_t count,
-                       bool is_synced)
+/* Replaces `value` by its compressed form in `scratch` if that is better. Returns plain_bytes of its pointer. */
+static uint32_t try_to_compress(const struct value_table *t, struct str *value, struct buf *scratch)
 {
-    struct buf records = {0}, pointers = {0};
+    size_t plain_bytes = value->n;
+    if (!t->conf.compresses_values || plain_bytes < engine_value_bytes_min(&t->conf) ||
+        !engine_value_compress(*value, scratch))
+        return 0;
+
+    *value = buf_str(scratch);
+    return (uint32_t)plain_bytes;
+}
+
+int engine_value_write(struct value_table *t, struct engine_change *change, size_t count,
+                       bool is_synced, struct buf *pointers)
+{
+    struct buf records = {0}, compressed = {0};
     int r = t->error;
     qsort(change, count, sizeof *change, by_key); /* a queue is then read in fewer pieces */
-    (void)buf_reserve(&pointers, count * VALUE_POINTER_BYTES);
+    (void)buf_reserve(pointers, count * VALUE_POINTER_BYTES_COMPRESSED);
     pthread_mutex_lock(&t->tail.mutex);
     for (struct engine_change *c = change; r == 0 && c < change + count; c++) {
         if (!engine_value_belongs_in_file(t, c))
             continue;
-        uint64_t at = t->tail.end + records.n;
-        struct value_pointer p = {at, (uint32_t)c->value.n, engine_value_crc(at, c->value)};
+
+        struct value_pointer p = {.position = t->tail.end + records.n};
+        p.plain_bytes = try_to_compress(t, &c->value, &compressed);
+        p.bytes = (uint32_t)c->value.n;
+        p.crc = engine_value_crc(p.position, c->value);
+
         engine_value_head_put(&records, &p);
         if (records.n + c->value.n >= WRITE_BYTES)
             r = append_locked(t, &records, c->value);
         else
             buf_put_str(&records, c->value);
-        c->value = str_view(pointers.p + pointers.n, VALUE_POINTER_BYTES);
-        engine_value_pointer_put(&pointers, &p);
+
+        size_t at = pointers->n;
+        engine_value_pointer_put(pointers, &p);
+        c->value = str_view(pointers->p + at, pointers->n - at);
     }
     if (r == 0 && records.n > 0)
         r = append_locked(t, &records, STR(""));
@@ -134,6 +152,6 @@ int engine_value_write(struct value_table *t, struct engine_change *change, size
     if (r == 0)
         r = t->index->ops->write(t->index, change, count, is_synced);
     buf_deinit(&records);
-    buf_deinit(&pointers);
+    buf_deinit(&compressed);
     return err_trace(r);
 }

@@ -87,6 +87,7 @@ void stores_format_raise(struct stores *s, enum format format)
         atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
     s->format = format;
     s->has_value_files = format >= format_needs[FORMAT_CAN_VALUE_FILES].format;
+    s->has_retained_value_files = format >= format_needs[FORMAT_CAN_RETAINED_VALUE_FILES].format;
     s->keeps_copies = format < format_needs[FORMAT_CAN_BROADCASTS].format;
     if (format >= format_needs[FORMAT_CAN_FINE_SPLITS].format)
         atomic_store(&s->has_coarse_splits, false);

@@ -88,7 +88,7 @@ struct stores {
     _Atomic usec_t groups_kept_until, publishes_held_until; /* reroute.h */
     _Atomic unsigned reroute_count;
     _Atomic enum format format;
-    _Atomic bool has_value_files;
+    _Atomic bool has_value_files, has_retained_value_files;
     _Atomic bool keeps_copies;      /* until FORMAT_CAN_BROADCASTS */
     _Atomic bool has_coarse_splits; /* until FORMAT_CAN_FINE_SPLITS; for the stores below */
     _Atomic usec_t all_switched_at; /* by then all nodes have long queues too */
