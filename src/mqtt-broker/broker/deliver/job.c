@@ -41,8 +41,16 @@ void broker_job_release_message(struct broker_job *job)
     job->msg = codec_msg_unref(job->msg);
 }
 
+void broker_job_forget_unread(struct broker_job *job)
+{
+    if (job->unread_hash != 0)
+        must(map_del(&job->member->conn->deliver.members->unread, job->unread_hash, job));
+    job->unread_hash = 0;
+}
+
 void broker_job_free(struct broker_job *job)
 {
+    broker_job_forget_unread(job);
     broker_job_release_message(job);
     member_drop(&job->member->machine, &job->base);
     str_free(&job->label);

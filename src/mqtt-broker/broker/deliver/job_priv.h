@@ -11,6 +11,7 @@ struct broker_job {
     struct member_job base;
     struct broker_member *member;
     struct codec_msg *msg; /* NULL: no longer needed */
+    uint64_t unread_hash;  /* in `unread` of broker_members; 0: it is not there */
     uint64_t end_seq;   /* QoS 2: behind its seq in the session; 0: not read from the inbox yet */
     bool is_looked_for; /* it is unread, and a fetch of the session has begun after it was stored */
     struct stores_lease lease; /* its holder points to holder_bytes */
@@ -37,6 +38,7 @@ struct broker_members {
     struct list all;
     struct list awake;    /* those that have sent a job longest ago come first */
     struct list unsent;   /* their commands wait for the window of the loop */
+    struct map unread;    /* jobs of QoS 2 on their way through the inbox of the session */
     size_t command_bytes; /* of the commands that have no answer */
 };
 
@@ -119,6 +121,7 @@ void broker_member_wake(struct broker_member *m);
 
 void broker_job_take(struct broker_member *m, const struct stores_delivery *d);
 void broker_job_release_message(struct broker_job *job);
+void broker_job_forget_unread(struct broker_job *job);
 void broker_job_free(struct broker_job *job);
 void broker_jobs_free(struct broker_member *m, enum member_stage stage);
 /* Ends the lease with the next command, and frees the job. */

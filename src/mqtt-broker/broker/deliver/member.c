@@ -117,8 +117,11 @@ static struct broker_members *members_ensure(struct broker_conn *c)
 
 static void members_free_if_empty(struct broker_conn *c)
 {
-    if (list_empty(&c->deliver.members->all))
-        c->deliver.members = mem_free(c->deliver.members);
+    if (!list_empty(&c->deliver.members->all))
+        return;
+
+    map_deinit(&c->deliver.members->unread);
+    c->deliver.members = mem_free(c->deliver.members);
 }
 
 static struct broker_member *member_create(struct broker_conn *c, struct str filter,

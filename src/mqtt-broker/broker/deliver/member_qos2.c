@@ -103,18 +103,27 @@ void broker_member_finish_stored(struct broker_member *m)
     }
 }
 
-/* The session reads its jobs in order, so the unread ones are at the end of the list. */
+static uint64_t unread_hash(const struct codec_msg *stored)
+{
+    return hash_u64(stored->incarnation + stored->exchange) | 1;
+}
+
+static bool is_stored_as(const void *item, const void *key)
+{
+    const struct broker_job *job = item;
+    const struct codec_msg *stored = key;
+    return job->lease.seq == stored->exchange && publisher_of(job) == stored->incarnation;
+}
+
+/* A member and its successor may have stored the same job. */
 void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d)
 {
-    list_each_item (m, &c->deliver.members->awake, struct broker_member, awake_link)
-        for (struct list *it = m->machine.jobs[MEMBER_PASSED_ON].prev;
-             it != &m->machine.jobs[MEMBER_PASSED_ON]; it = it->prev) {
-            struct broker_job *job = container_of(it, struct broker_job, base.link);
-            if (job->end_seq != 0)
-                break;
-            if (job->lease.seq == d->msg->exchange && publisher_of(job) == d->msg->incarnation)
-                job->end_seq = d->seq + 1;
-        }
+    const struct map *unread = &c->deliver.members->unread;
+    for (struct broker_job *job;
+         (job = map_find(unread, unread_hash(d->msg), is_stored_as, d->msg)) != NULL;) {
+        job->end_seq = d->seq + 1;
+        broker_job_forget_unread(job);
+    }
 }
 
 struct stores_receiver broker_member_own_session(const struct broker_member *m)
@@ -139,6 +148,9 @@ void broker_job_store_for(struct broker_job *job, const struct stores_receiver *
     copy.incarnation = publisher_of(job);
     copy.exchange = job->lease.seq;
     broker_job_move(job, MEMBER_PASSED_ON);
+    job->unread_hash = unread_hash(&copy);
+    map_put(&m->conn->deliver.members->unread, job->unread_hash, job);
+
     stores_insert(
         m->conn->loop->stores, m->conn->tenant->name.view, &copy,
         &(struct stores_origin){.floor = job->lease.floor, .is_moved = true, .is_awaited = true},
