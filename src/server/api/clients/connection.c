@@ -127,7 +127,7 @@ static void put_session(struct buf *b, const struct broker_client_info *info,
             api_put_text(b, NULL, name);
         buf_put_u8(b, ']');
     }
-    /* for persistent sessions the stores know the filters */
+    /* For persistent sessions the stores know the filters. They come last, as inbox.c cuts them off. */
     if (l->is_single_client && !info->is_persistent)
         put_filters(b, info, buf_str(&l->topic));
     buf_put_u8(b, '}');

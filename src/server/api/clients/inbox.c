@@ -35,13 +35,37 @@ void api_put_stored(struct buf *b, const struct stores_session_info *s)
         api_put_uuid(b, "owner", &s->node);
 }
 
-static void put_messages_of_connection(struct buf *b, const struct codec_json *connection)
+/* A connection with a clean session. To parse and print its filters would take 100 ms, so they stay text. */
+struct clean_session {
+    struct codec_json *fields; /* NULL: there is no such connection */
+    struct str_owned filters;  /* the members from topicFilters on, each after a comma */
+};
+
+/* The filters end the object. Within a text, their key would have escaped quotes. */
+static struct clean_session clean_session_parse(struct str connection)
 {
-    api_put_number(b, "undeliveredMsgCount", codec_json_u64(codec_json_get(connection, "queued")));
-    api_put_key(b, "topicFilters");
-    codec_json_print(codec_json_get(connection, "topicFilters"), b);
-    if (codec_json_get(connection, "moreTopicFilters"))
-        api_put_bool(b, "moreTopicFilters", true);
+    const struct str key = STR(",\"topicFilters\":");
+    const char *filters =
+        connection.n > 0 ? memmem(connection.p, connection.n, key.p, key.n) : NULL;
+    if (filters == NULL) /* only a clean session has them */
+        return (struct clean_session){};
+
+    size_t head_bytes = (size_t)(filters - connection.p);
+    struct buf head = {};
+    buf_put(&head, connection.p, head_bytes);
+    buf_put_u8(&head, '}');
+    struct clean_session clean = {.fields = api_json_parse(buf_str(&head)),
+                                  .filters =
+                                      str_dup(str_view(filters, connection.n - head_bytes - 1))};
+    buf_deinit(&head);
+    return clean;
+}
+
+static void put_messages_of_connection(struct buf *b, const struct clean_session *clean)
+{
+    api_put_number(b, "undeliveredMsgCount",
+                   codec_json_u64(codec_json_get(clean->fields, "queued")));
+    buf_put_str(b, clean->filters.view);
 }
 
 static void put_messages_of_inbox(struct buf *b, const struct stores_session_info *s)
@@ -62,14 +86,14 @@ static void put_messages_of_inbox(struct buf *b, const struct stores_session_inf
         api_put_bool(b, "moreTopicFilters", true);
 }
 
-/* Adds the remaining fields of BifroMQ's InboxState, under BifroMQ's names. clean may be NULL. */
+/* Adds the remaining fields of BifroMQ's InboxState, under BifroMQ's names. */
 static void put_inbox_state(struct buf *b, const struct stores_session_info *s,
-                            const struct codec_json *clean, uint64_t now_ms)
+                            const struct clean_session *clean, uint64_t now_ms)
 {
     api_put_number(b, "lastActiveAt", s->detached_ms ? s->detached_ms : now_ms);
     api_put_number(b, "unfetchedQoS0MsgCount", s->qos0_count);
     api_put_bool(b, "dropOldest", s->is_qos0_oldest_dropped);
-    if (clean)
+    if (clean->fields)
         put_messages_of_connection(b, clean);
     else
         put_messages_of_inbox(b, s);
@@ -87,14 +111,15 @@ static void put_inbox_state(struct buf *b, const struct stores_session_info *s,
 struct inbox_answer {
     struct api_request *request;
     struct str_owned tenant;
-    struct codec_json *clean; /* the connection, if its session is clean */
+    struct clean_session clean;
     struct buf json;
 };
 
 static void inbox_answer_free(struct inbox_answer *answer)
 {
     str_free(&answer->tenant);
-    codec_json_free(answer->clean);
+    codec_json_free(answer->clean.fields);
+    str_free(&answer->clean.filters);
     mem_free(answer);
 }
 
@@ -120,7 +145,7 @@ static void reply_stored_session(struct inbox_answer *answer, const struct store
     if (s->is_bound)
         api_put_bool(&answer->json, "boundToUser", true);
     api_put_stored(&answer->json, s);
-    put_inbox_state(&answer->json, s, answer->clean, net_clock_wall() / USEC_MSEC);
+    put_inbox_state(&answer->json, s, &answer->clean, net_clock_wall() / USEC_MSEC);
     if (s->queue_count + s->qos0_count > 0 && req->api)
         stores_queue_oldest(api_stores_client(req->api), answer->tenant.view, s, oldest_found,
                             answer);
@@ -128,15 +153,16 @@ static void reply_stored_session(struct inbox_answer *answer, const struct store
         oldest_found(answer, 0);
 }
 
-static void reply_clean_session(struct api_request *req, const struct codec_json *connection)
+static void reply_clean_session(struct api_request *req, const struct clean_session *clean)
 {
+    const struct codec_json *connection = clean->fields;
     struct buf b = {0};
     buf_put_u8(&b, '{');
     api_put_text(&b, "clientId", codec_json_text(codec_json_get(connection, "clientId")));
     api_put_number(&b, "createdAt", codec_json_u64(codec_json_get(connection, "connectedAt")));
     api_put_number(&b, "lastActiveAt", net_clock_wall() / USEC_MSEC);
     api_put_number(&b, "expirySeconds", 0);
-    put_messages_of_connection(&b, connection);
+    put_messages_of_connection(&b, clean);
     buf_put_u8(&b, '}');
     api_reply_json(req, &b);
 }
@@ -148,8 +174,8 @@ static void inbox_found(void *arg, enum outcome o, const struct stores_session_i
         reply_stored_session(answer, s);
         return;
     }
-    if (answer->clean)
-        reply_clean_session(answer->request, answer->clean);
+    if (answer->clean.fields)
+        reply_clean_session(answer->request, &answer->clean);
     else if (o == OUTCOME_E_NO_SESSION)
         api_reply_text(answer->request, 404, "NO_INBOX");
     else if (outcome_is_unavailable(o) || o == OUTCOME_E_UNKNOWN)
@@ -166,12 +192,7 @@ static void inbox_find(struct api_request *req, struct str tenant, struct str cl
     struct inbox_answer *answer = mem_new(sizeof *answer);
     answer->request = req;
     answer->tenant = str_dup(tenant);
-
-    struct codec_json *j = connection.n > 0 ? api_json_parse(connection) : NULL;
-    if (j && !codec_json_bool(codec_json_get(j, "persistent")))
-        answer->clean = j;
-    else
-        codec_json_free(j);
+    answer->clean = clean_session_parse(connection);
     stores_session_info_read(api_stores_client(req->api), tenant, client, inbox_found, answer);
 }
 
