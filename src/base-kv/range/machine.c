@@ -4,6 +4,8 @@
 
 #include "base/mem.h"
 
+#define COPIED_TAIL_BYTES_MAX (64u << 10)
+
 /* Copies s into the shared buffer and returns its offset, which stays valid when the buffer
  * grows. A short command can delete 65,535 rows with keys of 64 KiB, so the offset may exceed 4 GiB. */
 static size_t append_bytes(struct range_out *out, struct str s)
@@ -46,7 +48,20 @@ void range_out_effect(struct range_out *out, struct str effect)
     out->effect =
         mem_grow(out->effect, &out->effect_cap, out->effect_count + 1, sizeof *out->effect);
     out->effect[out->effect_count++] =
-        (struct range_effect){append_bytes(out, effect), (uint32_t)effect.n};
+        (struct range_effect){.at = append_bytes(out, effect), .n = (uint32_t)effect.n};
+}
+
+void range_out_effect_with_tail(struct range_out *out, struct str head, struct str tail)
+{
+    range_out_effect(out, head);
+    struct range_effect *e = &out->effect[out->effect_count - 1];
+    if (tail.n > COPIED_TAIL_BYTES_MAX) {
+        e->tail = tail;
+        return;
+    }
+
+    (void)append_bytes(out, tail);
+    e->n += (uint32_t)tail.n;
 }
 
 /* A view of bytes in the shared buffer, which may be NULL while it is empty. */
@@ -64,22 +79,32 @@ struct range_write range_out_row(const struct range_out *out, size_t i)
                                 r->is_copy};
 }
 
-struct str range_out_effect_get(const struct range_out *out, size_t i)
+struct str range_out_effect_get(struct range_out *out, size_t i)
 {
     must(i < out->effect_count);
-    return bytes_at(out, out->effect[i].at, out->effect[i].n);
+    const struct range_effect *e = &out->effect[i];
+    if (e->tail.n == 0)
+        return bytes_at(out, e->at, e->n);
+
+    out->joined.n = 0;
+    buf_put_str(&out->joined, bytes_at(out, e->at, e->n));
+    buf_put_str(&out->joined, e->tail);
+    return buf_str(&out->joined);
 }
 
 void range_out_reset(struct range_out *out)
 {
     out->bytes.n = out->reply.n = 0;
     out->row_count = out->effect_count = 0;
+    if (unlikely(out->joined.p != NULL))
+        buf_deinit(&out->joined);
 }
 
 void range_out_deinit(struct range_out *out)
 {
     buf_deinit(&out->bytes);
     buf_deinit(&out->reply);
+    buf_deinit(&out->joined);
     out->row = mem_free(out->row);
     out->effect = mem_free(out->effect);
     out->row_count = out->row_cap = out->effect_count = out->effect_cap = 0;

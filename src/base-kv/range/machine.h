@@ -49,8 +49,10 @@ struct range_out {
     struct range_effect {
         size_t at;
         uint32_t n;
+        struct str tail; /* its further bytes, which lie in the command */
     } * effect;
     size_t effect_count, effect_cap;
+    struct buf joined; /* the effect with a tail that was read last */
 };
 
 void range_out_put(struct range_out *out, struct str key, struct str value);
@@ -61,8 +63,11 @@ void range_out_del(struct range_out *out, struct str key);
 /* Copies the value of the row `from`, as it was before this split, to the row `to`. */
 void range_out_copy(struct range_out *out, struct str from, struct str to);
 void range_out_effect(struct range_out *out, struct str effect);
+/* An effect that ends with a part of the command. A picture for many owners is so in memory only once. */
+void range_out_effect_with_tail(struct range_out *out, struct str head, struct str tail);
 struct range_write range_out_row(const struct range_out *out, size_t i);
-struct str range_out_effect_get(const struct range_out *out, size_t i);
+/* Needs the command. An effect with a large tail is valid only until the next call. */
+struct str range_out_effect_get(struct range_out *out, size_t i);
 void range_out_reset(struct range_out *out);
 void range_out_deinit(struct range_out *out);
 

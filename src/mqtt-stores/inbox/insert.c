@@ -357,9 +357,9 @@ static void flush_pushes(struct insert *insert)
         inbox_put_owner(&m->value, &entry->owner);
         inbox_put_u64(&m->value, INBOX_TAG(effect_record, hlc), insert->st->in->hlc);
         inbox_put_str(&m->value, INBOX_T_TENANT, insert->tenant);
-        inbox_put_str(&m->value, INBOX_TAG(effect_record, message), insert->message);
         inbox_put_str(&m->value, INBOX_TAG(effect_record, rest), buf_str(&entry->push_receivers));
-        range_out_effect(insert->st->out, buf_str(&m->value));
+        codec_record_bytes_begin(&m->value, INBOX_TAG(effect_record, message), insert->message.n);
+        range_out_effect_with_tail(insert->st->out, buf_str(&m->value), insert->message);
         entry->push_receivers.n = 0;
     }
 }

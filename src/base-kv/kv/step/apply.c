@@ -58,7 +58,7 @@ static void put_rows(struct kv_replica *r, const struct range_out *out)
 }
 
 /* Passes the effects of a command (requests such as a delivery) to the code that owns the store. */
-static void emit_effects(struct kv_replica *r, const struct range_out *out)
+static void emit_effects(struct kv_replica *r, struct range_out *out)
 {
     const struct kv_host *h = &r->home->store->conf.host;
     if (!h->effect || out->effect_count == 0)

@@ -445,11 +445,30 @@ START_TEST(rows_of_one_command_may_exceed_four_gib)
 }
 END_TEST
 
+START_TEST(effects_share_a_large_tail)
+{
+    static const char picture[1 << 20] = "picture";
+    struct range_out out = {};
+    range_out_effect_with_tail(&out, STR("first "), str_view(picture, sizeof picture));
+    range_out_effect_with_tail(&out, STR("small "), STR("tail"));
+    range_out_effect_with_tail(&out, STR("second "), str_view(picture, sizeof picture));
+    ck_assert_uint_lt(out.bytes.n, sizeof picture);
+
+    ck_assert(str_has_prefix(range_out_effect_get(&out, 0), STR("first picture")));
+    ck_assert(str_eq(range_out_effect_get(&out, 1), STR("small tail")));
+    struct str second = range_out_effect_get(&out, 2);
+    ck_assert(str_has_prefix(second, STR("second picture")));
+    ck_assert_uint_eq(second.n, strlen("second ") + sizeof picture);
+    range_out_deinit(&out);
+}
+END_TEST
+
 Suite *suite_range(void)
 {
     Suite *s = suite_create("range");
     TCase *t = tcase_create("range");
     tcase_add_test(t, key_bounds);
+    tcase_add_test(t, effects_share_a_large_tail);
     tcase_add_test(t, writes_are_fenced_by_the_boundary_version);
     tcase_add_test(t, split_gives_two_halves);
     tcase_add_test(t, restore_refuses_other_changes);
