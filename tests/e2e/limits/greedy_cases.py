@@ -207,6 +207,23 @@ def test_pictures_on_their_way_to_other_nodes_count(w):
             sender.join()
 
 
+@slow("sends 320 MB")
+def test_pictures_for_the_stores_wait_at_the_gate(w):
+    """They reach the other nodes together. On its way into a store, each one has further copies."""
+    nodes = w.cluster(3, prepare=lambda n: n.edit("listeners = ( ", 'memory_max = "512M";\nlisteners = ( '))
+    wait_three_voters(nodes)
+    archive = connected_to(nodes[1].port, 5, cid="archive", **PERSISTENT)
+    archive.subscribe(("pictures", 1))
+    archive.disconnect(wait=True)
+    cameras = [connected_to(nodes[0].port) for _ in range(40)]
+
+    with growth_below(w, nodes[0], 700), concurrent.futures.ThreadPoolExecutor(len(cameras)) as pool:
+        def send(camera):
+            camera.publish("pictures", os.urandom(8 * MIB), 1, wait=False)
+            camera.expect(PUBACK, CLUSTER_TIMEOUT)
+        list(pool.map(send, cameras))
+
+
 def assert_passes_connections_with_much_to_do(w, payload):
     n = w.node()
     n.edit("workers = %d;" % w.args.workers, "workers = 1;")

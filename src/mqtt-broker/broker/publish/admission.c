@@ -166,6 +166,20 @@ bool broker_admission_ask(const struct broker_publishing *p, size_t receiver_cou
     return true;
 }
 
+bool broker_admission_ask_stores(const struct broker_waiting *w, struct broker_flows *flows)
+{
+    struct broker_loop *l = w->loop;
+    struct broker_admission *a = &l->publish.admission;
+    struct gate *g = &a->gate[BROKER_GATE_STORES];
+    if (gate_is_idle(g) || l->broker->is_stopping ||
+        gate_ask(g, group_of(l, w->tenant, BROKER_GATE_STORES), &flows->at[BROKER_GATE_STORES],
+                 cost_of(w->msg), broker_loop_now(l)))
+        return true;
+
+    net_loop_defer(l->net, &a->turns);
+    return false;
+}
+
 static void give_turn(struct broker_flows *f)
 {
     struct broker_conn *c = f->conn;

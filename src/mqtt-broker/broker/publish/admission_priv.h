@@ -64,6 +64,10 @@ must_use bool broker_admission_send_to_loop(const struct broker_publishing *p, u
 /* A message that no publish waits for is on its way to another node. It is charged if that link is congested. */
 void broker_admission_sent_to_node(const struct broker_publishing *p, const struct dist_node *to);
 
+/* For a message that has been read some time ago. False: it waits until flows->on_turn. */
+must_use bool broker_admission_ask_stores(const struct broker_waiting *w,
+                                          struct broker_flows *flows);
+
 /* With a very long client identifier, a CONNECT or a filter of a stored session costs the stores as much as
  * a large message. So these pass the gate of the stores too. */
 bool broker_admission_has_long_name(const struct broker_conn *c);

@@ -4,14 +4,16 @@
  * behind it. The receivers are matched again afterwards. A node that has no parcel by then gets the
  * whole message in the usual way.
  *
- * No gate holds such a message, so it counts as a large packet of its tenant until it has ended. Otherwise
- * a thousand cameras on a slow link would each have their picture in memory.
+ * No gate holds such a message on its way, so it counts as a large packet of its tenant until it has ended.
+ * Otherwise a thousand cameras on a slow link would each have their picture in memory. The stores make a dozen
+ * copies of it, so it passes their gate when it has arrived.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/ahead_priv.h"
 
 #include "broker/admit/limit_priv.h"
 #include "broker/peer/forward_priv.h"
+#include "broker/publish/admission_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
 #include "dist/index.h"
@@ -25,10 +27,13 @@ struct broker_ahead {
     struct broker_waiting *waiting;
     broker_room_answered *answered;
     struct cluster_parcel *parcel;
+    struct broker_flows flows; /* its place at the gate */
     size_t charged_bytes;
+    bool is_for_stores;
 };
 
-static void places_collect(const struct broker_publishing *p, struct stores_places *places)
+/* Returns whether the message goes to a store. */
+static bool places_collect(const struct broker_publishing *p, struct stores_places *places)
 {
     struct broker_loop *l = p->loop;
     const struct broker_targets *t = broker_targets_match(l, p->tenant, p->msg->topic);
@@ -45,11 +50,12 @@ static void places_collect(const struct broker_publishing *p, struct stores_plac
             places, broker_share_queue(net_loop_arena(l->net), &t->group[i], p->msg).client);
     if (p->msg->is_retain)
         stores_places_add_retained(places, p->msg->topic);
+    return t->inbox_count + t->group_count > 0 || p->msg->is_retain;
 }
 
-static void on_arrived(void *arg)
+static void go_on(struct broker_flows *flows)
 {
-    struct broker_ahead *a = arg;
+    struct broker_ahead *a = container_of(flows, struct broker_ahead, flows);
     struct broker_waiting *w = a->waiting;
     struct broker_conn *c = w->publisher;
     if (c) {
@@ -60,12 +66,20 @@ static void on_arrived(void *arg)
         a->answered(w);
 }
 
+static void on_arrived(void *arg)
+{
+    struct broker_ahead *a = arg;
+    bool must_ask = a->is_for_stores && a->waiting->publisher != NULL;
+    if (!must_ask || broker_admission_ask_stores(a->waiting, &a->flows))
+        go_on(&a->flows);
+}
+
 bool broker_ahead_start(struct broker_publishing *p, broker_room_answered *answered)
 {
     struct stores_places places = {.client = p->loop->stores, .tenant = p->tenant->name.view};
     if (!stores_places_are_needed(p->loop->stores, p->msg->payload.n))
         return false;
-    places_collect(p, &places);
+    bool is_for_stores = places_collect(p, &places);
     if (places.count == 0)
         return false;
 
@@ -79,6 +93,8 @@ bool broker_ahead_start(struct broker_publishing *p, broker_room_answered *answe
     struct broker_ahead *a = w->ahead = mem_new(sizeof *a);
     a->waiting = w;
     a->answered = answered;
+    a->flows.on_turn = go_on;
+    a->is_for_stores = is_for_stores;
     if (!w->has_waited_for_room) {
         a->charged_bytes = w->msg->payload.n;
         broker_limit_keep_message(w->tenant, w->publisher, a->charged_bytes);
@@ -110,6 +126,7 @@ void broker_ahead_free(struct broker_ahead *a)
         return;
 
     broker_ahead_end_charge(a);
+    broker_admission_leave(a->waiting->loop, a->waiting->tenant, &a->flows);
     cluster_parcel_free(a->parcel);
     mem_free(a);
 }
