@@ -236,6 +236,7 @@ static void on_closed(struct evhttp_connection *ev, void *arg)
     (void)evbuffer_remove_cb(bufferevent_get_input(c->bev), on_input, c);
     (void)evbuffer_remove_cb(bufferevent_get_output(c->bev), on_output, c);
     list_del(&c->link);
+    list_del(&c->handshake_link);
     http_member_move(&c->member, NULL);
     h->connection_count--;
     arm_timer(h);
@@ -308,6 +309,8 @@ void http_conn_adopt(struct http_conn *c)
     must(evbuffer_add_cb(bufferevent_get_output(c->bev), on_output, c) != NULL);
     http_member_move(&c->member, h->conf.unix_path ? &h->known : &h->strangers);
     http_conn_move(c, &h->waiting);
+    if (h->conf.tls)
+        http_handshake_put_off(c);
 
     if (h->strangers.count + h->known.count > h->conf.connection_count_max) {
         h->closed_full++;

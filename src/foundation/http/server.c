@@ -50,6 +50,7 @@ static void on_adopt(void *arg)
     struct http_server *h = arg;
     for (struct http_conn *c; (c = list_first(&h->accepted, struct http_conn, link)) != NULL;)
         http_conn_adopt(c);
+    http_handshakes_begin(h, net_loop_now(h->loop));
 
     must(evconnlistener_enable(evhttp_bound_socket_get_listener(h->bound)) == 0);
 }
@@ -94,6 +95,7 @@ static struct bufferevent *on_accept(struct event_base *base, void *arg)
     must(b != NULL);
     struct http_conn *c = mem_new(sizeof *c);
     *c = (struct http_conn){.http = h, .bev = b};
+    list_init(&c->handshake_link);
     list_push_back(&h->accepted, &c->link);
     h->connection_count++;
     net_loop_defer(h->loop, &h->adopt);
@@ -160,6 +162,8 @@ int http_server_new(struct net_loop *l, const struct http_server_conf *conf, cha
     list_init(&h->waiting);
     list_init(&h->busy);
     list_init(&h->sending);
+    list_init(&h->handshakes);
+    net_timer_init(&h->handshake_timer, http_handshakes_begin, h);
     groups_init(h);
     net_defer_init(&h->adopt, on_adopt, h);
     net_defer_init(&h->trim, http_conns_trim, h);
@@ -205,6 +209,7 @@ struct http_server *http_server_free(struct http_server *h)
     net_defer_del(&h->trim);
     net_defer_del(&h->error_page);
     net_timer_del(h->loop, &h->timer);
+    net_timer_del(h->loop, &h->handshake_timer);
     net_tls_unref(h->conf.tls);
     if (h->unix_path)
         (void)unlink(h->unix_path);

@@ -38,13 +38,15 @@ struct http_server {
     struct net_defer trim;       /* runs http_conns_trim */
     struct net_defer error_page; /* runs http_error_pages_replace */
     struct net_timer timer;
+    struct list handshakes; /* connections whose TLS handshake may not begin yet */
+    struct net_timer handshake_timer;
     size_t connection_count;
     uint64_t closed_full, closed_slow;
     char *unix_path;
 };
 
 struct http_conn {
-    struct list link;
+    struct list link, handshake_link;
     struct http_server *http;
     struct bufferevent *bev;
     struct evhttp_connection *ev; /* NULL while in `accepted` */
@@ -77,6 +79,12 @@ struct http_request {
     char *path;
     bool is_streamed; /* http_reply_begin was called */
 };
+
+/* ---- handshake.c ---- */
+
+void http_handshake_put_off(struct http_conn *c);
+/* Begins those whose turn it is.  arg is the server. */
+void http_handshakes_begin(void *arg, usec_t now);
 
 /* ---- server.c ---- */
 

@@ -3,14 +3,18 @@ SPDX-License-Identifier: Apache-2.0"""
 import contextlib
 import http.client
 import select
+import signal
 import socket
 import ssl
+import struct
 
 from api import ADMIN, READ, api_node, api_request, raw_request, with_api
+from clusters import pause
 from deadlines import DEADLINE
 from waiting import retry
 
 HOST = b"Host: x\r\n"
+SO_TIMESTAMPNS = 35
 
 
 def test_head_returns_no_body(w):
@@ -141,12 +145,43 @@ def test_new_connections_beside_many_with_pipelined_requests(w):
             assert api_request(port, "GET", "/readyz")[0] == 200
 
 
-def test_malformed_request_over_tls_gets_one_answer(w):
+def https_node(w):
     n = w.node()
     certificate, key = n.certificate()
     port = with_api(n, 'enableSSL = true; sslConfig: { certFile = "%s"; keyFile = "%s"; };' % (certificate, key))
-    n.start()
+    return n.start(), port, certificate
 
+
+def begin_handshake(port, source):
+    hello = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node").do_handshake()
+    s = socket.create_connection(("127.0.0.1", port), DEADLINE, (source, 0))
+    s.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
+    s.sendall(hello.read())
+    return s
+
+
+def answered_at(s):
+    _, ancillary, _, _ = s.recvmsg(1, 64)
+    return struct.unpack("qq", ancillary[0][2])
+
+
+def test_handshakes_of_one_address_let_others_pass(w):
+    """The load balancer connects in the middle of a flood."""
+    n, port, _ = https_node(w)
+    pause([n])
+    sockets = [begin_handshake(port, "127.0.0.1" if number == 100 else "127.0.0.2") for number in range(200)]
+    n.process.send_signal(signal.SIGCONT)
+
+    times = [answered_at(s) for s in sockets]
+    for s in sockets:
+        s.close()
+    assert sum(at < times[100] for at in times) < 50
+
+
+def test_malformed_request_over_tls_gets_one_answer(w):
+    _, port, certificate = https_node(w)
     context = ssl.create_default_context(cafile=certificate)
     with context.wrap_socket(socket.create_connection(("127.0.0.1", port), DEADLINE), server_hostname="127.0.0.1") as s:
         s.sendall(b"NONSENSE\r\n\r\n")
