@@ -240,6 +240,8 @@ void stores_route_add(struct stores_client *c, const struct stores_route *r, sto
                       void *arg);
 void stores_route_del(struct stores_client *c, const struct stores_route *r, stores_done *done,
                       void *arg);
+/* False: many removals of this loop are in progress. Those that come by the thousand should wait. */
+bool stores_has_room_for_removals(const struct stores_client *c);
 
 /* ---- inbox: persistent sessions ---- */
 

@@ -780,10 +780,13 @@ void broker_subscribe_for_operator(struct broker_conn *c, const struct session_s
         subscribe_all(s, &in);
 }
 
+void broker_subscribe_remove_first_shared(struct broker_conn *c)
+{
+    shared_remove(c, c->client.shared, NULL);
+}
+
 void broker_subscribe_drop(struct broker_conn *c)
 {
     broker_ended_subs_remove(c);
-    while (c->client.shared)
-        shared_remove(c, c->client.shared, NULL);
     broker_retained_drop(c);
 }

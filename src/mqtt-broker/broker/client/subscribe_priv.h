@@ -73,6 +73,7 @@ void broker_subscribe_for_operator(struct broker_conn *c, const struct session_s
 
 /* Removes the subscriptions of a clean session when its connection ends. */
 void broker_subscribe_drop(struct broker_conn *c);
+void broker_subscribe_remove_first_shared(struct broker_conn *c);
 
 /* Tells whether a clean session subscribes with QoS 1 or 2. */
 bool broker_subscribe_has_qos(const struct broker_conn *c);

@@ -47,11 +47,15 @@ static void remove_next_route(struct stores_client *c, struct ended_session *s)
     }
 }
 
+bool stores_has_room_for_removals(const struct stores_client *c)
+{
+    return c->ended.removal_bytes < WINDOW_BYTES;
+}
+
 static void fill_window(struct stores_client *c)
 {
     struct stores_ended *all = &c->ended;
-    while (!list_empty(&all->waiting) && all->removal_bytes < WINDOW_BYTES &&
-           !c->stores->is_stopping)
+    while (!list_empty(&all->waiting) && stores_has_room_for_removals(c) && !c->stores->is_stopping)
         remove_next_route(c, container_of(all->waiting.next, struct ended_session, link));
 }
 

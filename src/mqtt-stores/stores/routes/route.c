@@ -55,14 +55,10 @@ static void overtake_additions(const struct route_op *removal)
     }
 }
 
-static bool is_persistent_removal(const struct route_op *request)
-{
-    return !request->is_add && request->route.kind == DIST_KIND_INBOX;
-}
-
 static size_t removal_bytes(const struct route_op *request)
 {
-    return sizeof *request + request->op.bytes.n;
+    const struct dist_route *r = &request->route;
+    return sizeof *request + r->tenant.n + r->filter.n + r->group.n + r->client.n;
 }
 
 /* The routes of ended sessions wait for this room (ended.c). */
@@ -80,7 +76,7 @@ static void route_end(struct route_op *request, enum outcome outcome)
     void *arg = request->arg;
     if (request->is_add && !request->is_overtaken)
         map_del(&request->op.client->route_additions, route_hash(request), request);
-    if (is_persistent_removal(request))
+    if (!request->is_add)
         removal_end(request);
     if (outcome == OUTCOME_OK && !request->is_add && request->route.share != DIST_SHARE_NONE)
         request->op.client->on_group_route_removed(request->op.client, &request->route);
@@ -217,8 +213,6 @@ static void removal_send(struct stores_op *op)
     struct route_op *request = container_of(op, struct route_op, op);
     dist_command_begin(&op->bytes);
     dist_command_del(&op->bytes, &request->route);
-    if (is_persistent_removal(request))
-        op->client->ended.removal_bytes += removal_bytes(request);
     stores_op_send(op);
 }
 
@@ -242,6 +236,8 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
         stores_op_send(&request->op);
         return;
     }
+
+    c->ended.removal_bytes += removal_bytes(request);
 
     /* A clean session ends with ten thousand filters. A later addition may pass these removals, as it has
      * a higher incarnation. That of a persistent session may have the same. */

@@ -420,6 +420,12 @@ void stores_route_add(struct stores_client *c, const struct stores_route *r, sto
     call_with_done(c, FAKE_STORES_ROUTE_ADD, done, arg);
 }
 
+bool stores_has_room_for_removals(const struct stores_client *c)
+{
+    (void)c;
+    return true;
+}
+
 void stores_route_del(struct stores_client *c, const struct stores_route *r, stores_done *done,
                       void *arg)
 {
