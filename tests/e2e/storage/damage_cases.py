@@ -14,6 +14,7 @@ from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from clusters import wait_three_voters
 from deadlines import DEADLINE
+from logs import wait_written
 from names import topic
 from paths import BENCH
 from queues import Sessions
@@ -51,6 +52,7 @@ def flip_bits(paths, rng, count):
 
 
 def log_text(n):
+    wait_written(n)
     with open(os.path.join(n.dir, "log"), errors="replace") as f:
         return f.read()
 
