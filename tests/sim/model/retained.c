@@ -98,13 +98,19 @@ static bool is_held_up(const struct message *msg)
            msg->deliveries.at[0]->line->at > usec_add(msg->effect.until, MODEL_PROMPT_USEC);
 }
 
+/* A message that has reached a subscriber was read, so a DISCONNECT behind it explains nothing. */
+static bool may_be_unread(const struct message *msg)
+{
+    return is_last_word(msg) && msg->deliveries.count == 0;
+}
+
 /* The circumstances of a topic whose store has `stored`, while `newer` looks like the last message. */
 static void describe(const struct model *m, const struct state *s, const struct message *newer,
                      const char *rule, char kind[CHECK_KIND_MAX])
 {
     const struct message *old = s->stored;
     const char *what = "";
-    if (newer && is_last_word(newer))
+    if (newer && may_be_unread(newer))
         what = ": sent before DISCONNECT";
     else if (old && old->line->qos == 2 && old->send_count > 1)
         what = ": repeated QoS 2";
