@@ -1,37 +1,46 @@
 /* Reads untrusted bytes.  SPDX-License-Identifier: Apache-2.0 */
 #include "codec/cursor.h"
 
+#include <endian.h>
+#include <string.h>
+
 void codec_cursor_fail(struct codec_cursor *c)
 {
     c->bad = true;
     c->p = c->end;
 }
 
-static uint64_t read_be(struct codec_cursor *c, unsigned bytes)
+/* Leaves `out` as it is if the input ends before. */
+static inline void read_fixed(struct codec_cursor *c, void *out, size_t bytes)
 {
-    uint64_t v = 0;
-    if (codec_cursor_left(c) < bytes) {
+    if (unlikely(codec_cursor_left(c) < bytes)) {
         codec_cursor_fail(c);
-        return 0;
+        return;
     }
-    for (unsigned i = 0; i < bytes; i++)
-        v = v << 8 | *c->p++;
-    return v;
+
+    memcpy(out, c->p, bytes);
+    c->p += bytes;
 }
 
 uint16_t codec_cursor_u16(struct codec_cursor *c)
 {
-    return (uint16_t)read_be(c, 2);
+    uint16_t v = 0;
+    read_fixed(c, &v, sizeof v);
+    return be16toh(v);
 }
 
 uint32_t codec_cursor_u32(struct codec_cursor *c)
 {
-    return (uint32_t)read_be(c, 4);
+    uint32_t v = 0;
+    read_fixed(c, &v, sizeof v);
+    return be32toh(v);
 }
 
 uint64_t codec_cursor_u64(struct codec_cursor *c)
 {
-    return read_be(c, 8);
+    uint64_t v = 0;
+    read_fixed(c, &v, sizeof v);
+    return be64toh(v);
 }
 
 uint64_t codec_cursor_varint_long(struct codec_cursor *c)

@@ -4,12 +4,6 @@
 /* reserved for the length of a nested field: 28 bits as a padded varint */
 #define NESTED_LEN_BYTES 4
 
-void codec_record_begin(struct buf *b, uint8_t kind, uint8_t version)
-{
-    buf_put_u8(b, kind);
-    buf_put_u8(b, version);
-}
-
 void codec_record_u64(struct buf *b, uint32_t tag, uint64_t v)
 {
     buf_put_varint(b, (uint64_t)tag << 1);
@@ -24,8 +18,21 @@ void codec_record_bytes_begin(struct buf *b, uint32_t tag, size_t n)
 
 void codec_record_bytes(struct buf *b, uint32_t tag, struct str v)
 {
-    codec_record_bytes_begin(b, tag, v.n);
-    buf_put_str(b, v);
+    uint64_t key = (uint64_t)tag << 1 | 1;
+    size_t head_bytes = 2;
+    bool is_short = key < 0x80 && v.n > 0 && v.n < 0x80;
+    if (unlikely(!is_short || b->cap - b->n < head_bytes + v.n)) {
+        codec_record_bytes_begin(b, tag, v.n);
+        buf_put_str(b, v);
+        return;
+    }
+
+    /* Most fields are topics, identifiers and readings, whose key and length take one byte each. */
+    uint8_t *at = b->p + b->n;
+    b->n += head_bytes + v.n;
+    at[0] = (uint8_t)key;
+    at[1] = (uint8_t)v.n;
+    memcpy(at + head_bytes, v.p, v.n);
 }
 
 /* Begins a field of unknown length. Returns the offset of its content, for codec_record_close. */
@@ -45,12 +52,6 @@ void codec_record_close(struct buf *b, size_t opened)
     uint8_t *at = b->p + opened - NESTED_LEN_BYTES;
     for (unsigned i = 0; i < NESTED_LEN_BYTES; i++, len >>= 7)
         at[i] = (uint8_t)((len & 0x7F) | (i + 1 < NESTED_LEN_BYTES ? 0x80 : 0));
-}
-
-void codec_record_head(struct codec_cursor *c, uint8_t *out_kind, uint8_t *out_version)
-{
-    *out_kind = codec_cursor_u8(c);
-    *out_version = codec_cursor_u8(c);
 }
 
 bool codec_record_expect(struct str s, uint8_t kind, struct codec_cursor *out)

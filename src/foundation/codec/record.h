@@ -17,7 +17,11 @@ struct codec_field {
     struct str bytes; /* if is_bytes; points into the record */
 };
 
-void codec_record_begin(struct buf *b, uint8_t kind, uint8_t version);
+static inline void codec_record_begin(struct buf *b, uint8_t kind, uint8_t version)
+{
+    buf_put_u8(b, kind);
+    buf_put_u8(b, version);
+}
 
 /* A missing field means 0, so the caller may omit fields with the value 0. */
 void codec_record_u64(struct buf *b, uint32_t tag, uint64_t v);
@@ -42,7 +46,12 @@ size_t codec_record_open(struct buf *b, uint32_t tag);
 void codec_record_close(struct buf *b, size_t opened);
 
 /* Reads the header of a record.  Sets c->bad when it is truncated. */
-void codec_record_head(struct codec_cursor *c, uint8_t *out_kind, uint8_t *out_version);
+static inline void codec_record_head(struct codec_cursor *c, uint8_t *out_kind,
+                                     uint8_t *out_version)
+{
+    *out_kind = codec_cursor_u8(c);
+    *out_version = codec_cursor_u8(c);
+}
 
 /* Begins to read a record.  Returns false if it does not have this kind and version 1. */
 must_use bool codec_record_expect(struct str s, uint8_t kind, struct codec_cursor *out);

@@ -78,7 +78,11 @@ static int topic_check(struct str s, const struct codec_topic_limits *limits, bo
     if (s.n > UINT16_MAX)
         return CODEC_TOPIC_E_LIMIT;
     for (size_t i = 0, n; i < s.n; i++) {
-        switch (classify((unsigned char)s.p[i])) {
+        enum byte_class kind = classify((unsigned char)s.p[i]);
+        if (likely(kind == PLAIN)) /* before the comparisons of the switch, as most bytes are */
+            continue;
+
+        switch (kind) {
         case PLAIN:
             break;
         case SLASH:
