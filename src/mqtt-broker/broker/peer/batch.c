@@ -35,23 +35,29 @@ void broker_peer_batch_set_header(struct broker_peer_batch *b, const struct brok
     b->bytes.n = end;
 }
 
-static void note_message(struct broker_peer_batch *b, struct broker_peer_message m)
+/* Appends the message, with a record of `len` bytes at `at`. */
+static void note_message(struct broker_peer_batch *b, const struct broker_peer_message *m,
+                         size_t at, size_t len)
 {
-    b->message = mem_grow(b->message, &b->message_cap, b->message_count + 1, sizeof m);
-    b->message[b->message_count++] = m;
-    if (m.ops != NULL) {
+    if (unlikely(b->message_count == b->message_cap))
+        b->message = mem_grow(b->message, &b->message_cap, b->message_count + 1, sizeof *m);
+
+    struct broker_peer_message *noted = &b->message[b->message_count++];
+    *noted = *m;
+    noted->at = (uint32_t)at;
+    noted->len = (uint32_t)len;
+    if (m->ops != NULL) {
         b->awaited_count++;
-        b->awaited_bytes += m.len;
+        b->awaited_bytes += len;
     }
 }
 
 void broker_peer_batch_add(struct broker_peer_batch *b, const struct broker_peer_record *r,
-                           struct broker_peer_message message)
+                           const struct broker_peer_message *message)
 {
-    message.at = (uint32_t)b->bytes.n;
+    size_t at = b->bytes.n;
     broker_peer_record_put(&b->bytes, r);
-    message.len = (uint32_t)b->bytes.n - message.at;
-    note_message(b, message);
+    note_message(b, message, at, b->bytes.n - at);
 }
 
 void broker_peer_batch_remove(struct broker_peer_batch *b, broker_peer_batch_filter *is_chosen,
@@ -64,15 +70,14 @@ void broker_peer_batch_remove(struct broker_peer_batch *b, broker_peer_batch_fil
     for (size_t i = 0; i < count; i++) {
         struct broker_peer_message m = b->message[i];
         if (is_chosen(&m, arg)) {
-            note_message(removed, m);
+            note_message(removed, &m, m.at, m.len);
             continue;
         }
 
         if (m.at != b->bytes.n)
             memmove(b->bytes.p + b->bytes.n, b->bytes.p + m.at, m.len);
-        m.at = (uint32_t)b->bytes.n;
+        note_message(b, &m, b->bytes.n, m.len);
         b->bytes.n += m.len;
-        note_message(b, m);
     }
 }
 
@@ -81,7 +86,7 @@ void broker_peer_batch_release(struct broker_peer_batch *b, struct broker_peer_b
     for (struct broker_peer_message *m = b->message; m < b->message + b->message_count; m++) {
         if (m->ops == NULL)
             continue;
-        note_message(released, *m);
+        note_message(released, m, m->at, m->len);
         m->ops = NULL;
         m->from_conn_id = 0;
     }

@@ -34,9 +34,9 @@ void broker_peer_batch_free(struct broker_peer_batch *b);
 /* Writes the header, or replaces it. */
 void broker_peer_batch_set_header(struct broker_peer_batch *b, const struct broker_peer_header *h);
 
-/* Appends a record, and sets the position of `message` to it. */
+/* Appends a record, and notes `message` with its position. */
 void broker_peer_batch_add(struct broker_peer_batch *b, const struct broker_peer_record *r,
-                           struct broker_peer_message message);
+                           const struct broker_peer_message *message);
 
 /* Removes the chosen messages with their records, and notes them in `removed`. */
 typedef bool broker_peer_batch_filter(const struct broker_peer_message *m, void *arg);

@@ -387,7 +387,7 @@ static void send_missed_report(struct broker_forward *f, enum broker_missed who)
         .topic = STR("missed"), .payload = buf_str(&ago), .props = STR(""), .publisher = STR("")};
     struct broker_peer_record r = {.tenant = BROKER_PEER_MISSED, .qos = (uint8_t)who, .msg = &msg};
     broker_peer_batch_add(open_ensure(f), &r,
-                          (struct broker_peer_message){.ops = &ops[who], .arg = f});
+                          &(struct broker_peer_message){.ops = &ops[who], .arg = f});
     buf_deinit(&ago);
 }
 
@@ -690,7 +690,7 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
     struct broker_peer_message message = {.ops = ops, .arg = arg};
     if (!ops)
         message.from_conn_id = send->from_conn_id;
-    broker_peer_batch_add(open_ensure(f), &r, message);
+    broker_peer_batch_add(open_ensure(f), &r, &message);
     return true;
 }
 

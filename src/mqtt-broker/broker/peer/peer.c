@@ -12,6 +12,8 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/peer/peer_priv.h"
 
+#include <endian.h>
+
 #include "base/mem.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
@@ -25,6 +27,14 @@
 #define HEADER_PAYLOAD 24
 #define MISSED_PAYLOAD 8
 
+/* What a record has between its tenant and its message. The numbers are big endian. */
+struct __attribute__((packed)) record_fields {
+    uint64_t conn_id;
+    uint32_t sub_id;
+    uint8_t qos, flags;
+    uint32_t message_bytes;
+};
+
 /* A loop of another node and the number of its last batch. */
 struct sender {
     struct list link; /* in `senders` of the loop */
@@ -37,16 +47,20 @@ void broker_peer_record_put(struct buf *b, const struct broker_peer_record *r)
 {
     buf_put_u16(b, (uint16_t)r->tenant.n);
     buf_put_str(b, r->tenant);
-    buf_put_u64(b, r->conn_id);
-    buf_put_u32(b, r->sub_id);
-    buf_put_u8(b, r->qos);
-    buf_put_u8(b, r->flags);
-    size_t at = b->n;
-    buf_put_u32(b, 0);
+
+    /* The fields have the length of the message, so they are filled in last. */
+    size_t fields_at = b->n;
+    (void)buf_reserve(b, sizeof(struct record_fields));
+    b->n += sizeof(struct record_fields);
     codec_msg_encode(b, r->msg);
-    size_t n = b->n - at - 4;
-    for (int i = 0; i < 4; i++)
-        b->p[at + (size_t)i] = (uint8_t)(n >> (24 - 8 * i));
+
+    size_t message_bytes = b->n - fields_at - sizeof(struct record_fields);
+    *(struct record_fields *)(b->p + fields_at) =
+        (struct record_fields){.conn_id = htobe64(r->conn_id),
+                               .sub_id = htobe32(r->sub_id),
+                               .qos = r->qos,
+                               .flags = r->flags,
+                               .message_bytes = htobe32((uint32_t)message_bytes)};
 }
 
 void broker_peer_header_put(struct buf *b, const struct broker_peer_header *h)
@@ -86,12 +100,16 @@ bool broker_peer_record_next(struct codec_cursor *c, struct broker_peer_record *
                              struct codec_msg *out_msg)
 {
     out->tenant = codec_cursor_str16(c);
-    out->conn_id = codec_cursor_u64(c);
-    out->sub_id = codec_cursor_u32(c);
-    out->qos = codec_cursor_u8(c);
-    out->flags = codec_cursor_u8(c);
+    const struct record_fields *fields = (const void *)codec_cursor_bytes(c, sizeof *fields).p;
+    if (c->bad)
+        return false;
+
+    out->conn_id = be64toh(fields->conn_id);
+    out->sub_id = be32toh(fields->sub_id);
+    out->qos = fields->qos;
+    out->flags = fields->flags;
     out->msg = out_msg;
-    struct str record = codec_cursor_bytes(c, codec_cursor_u32(c));
+    struct str record = codec_cursor_bytes(c, be32toh(fields->message_bytes));
     return !c->bad && out->qos <= 2 && codec_msg_decode(record, out_msg) == 0;
 }
 
