@@ -66,8 +66,9 @@ static inline bool gate_has_waiting(const struct gate *g)
 /* True: any work passes, so the caller need not ask. */
 static inline bool gate_is_idle(const struct gate *g)
 {
-    return !gate_has_waiting(g) && !g->is_blocked &&
-           (double)g->unfinished + g->settling < (double)g->window_min;
+    /* Each PUBLISH asks three gates, and this is the cheapest of the conversions. */
+    uint64_t settling = (uint64_t)(int64_t)g->settling;
+    return !gate_has_waiting(g) && !g->is_blocked && g->unfinished + settling < g->window_min;
 }
 
 /* Some work takes a second: the resource has probably failed. */

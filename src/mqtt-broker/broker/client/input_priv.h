@@ -7,7 +7,7 @@
 #include "broker/route/target_priv.h"
 
 #define BROKER_INPUT_SLICE_USEC (6 * USEC_MSEC)
-/* A PUBACK takes about as long as a look at the clock. */
+/* An acknowledgement takes about as long as a look at the clock. */
 #define BROKER_INPUT_ACKS_PER_CLOCK 32u
 
 /* Tells whether so much output waits for the client that its further packets must not cause answers. */
@@ -31,9 +31,9 @@ static inline bool broker_input_is_slice_over(const struct broker_conn *c,
                                               struct broker_input_slice *slice,
                                               const struct codec_mqtt_packet *packet, size_t bytes)
 {
-    bool is_due = packet->type == CODEC_MQTT_PUBACK
-                      ? ++slice->ack_count % BROKER_INPUT_ACKS_PER_CLOCK == 0
-                      : broker_targets_is_clock_due(c->loop, ++slice->packet_count, bytes);
+    bool is_ack = packet->type >= CODEC_MQTT_PUBACK && packet->type <= CODEC_MQTT_PUBCOMP;
+    bool is_due = is_ack ? ++slice->ack_count % BROKER_INPUT_ACKS_PER_CLOCK == 0
+                         : broker_targets_is_clock_due(c->loop, ++slice->packet_count, bytes);
     return is_due && c->is_open &&
            net_loop_turn_usec(c->loop->net) - slice->began >= BROKER_INPUT_SLICE_USEC;
 }

@@ -225,7 +225,7 @@ static void expect_copies(struct broker_loop *l, const struct codec_msg *msg, si
 static void deliver_local(struct broker_loop *l, const struct broker_targets *t,
                           const struct codec_msg *msg)
 {
-    if (t->local_count == 0 || mark_delivered(l, t->tenant, msg, 0))
+    if (mark_delivered(l, t->tenant, msg, 0))
         return;
     if (unlikely(msg->is_retain))
         broker_recheck_note_live(l, t->tenant, msg);
@@ -280,13 +280,16 @@ static void deliver_local(struct broker_loop *l, const struct broker_targets *t,
 void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
                           const struct codec_msg *msg)
 {
-    bool is_timed = t->local_count >= TIMED_RECEIVERS_MIN && msg->publisher.n > 0;
-    struct broker_rates_clock clock = {0};
-    if (unlikely(is_timed))
-        clock = broker_rates_clock_start(l, net_loop_turn_usec(l->net));
+    if (t->local_count == 0)
+        return;
+    if (likely(t->local_count < TIMED_RECEIVERS_MIN) || msg->publisher.n == 0) {
+        deliver_local(l, t, msg);
+        return;
+    }
+
+    struct broker_rates_clock clock = broker_rates_clock_start(l, net_loop_turn_usec(l->net));
     deliver_local(l, t, msg);
-    if (unlikely(is_timed))
-        broker_rates_clock_stop(l, clock, t->tenant, msg->publisher);
+    broker_rates_clock_stop(l, clock, t->tenant, msg->publisher);
 }
 
 int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d)
