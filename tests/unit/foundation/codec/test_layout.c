@@ -129,6 +129,28 @@ START_TEST(truncated_records)
 }
 END_TEST
 
+/* The key takes a second byte from tag 64 on, and the length from 128 on. The buffer is full now and then. */
+START_TEST(fields_of_each_length_round_trip)
+{
+    const uint32_t tag = (uint32_t)_i;
+    uint8_t bytes[130];
+    struct buf b = {};
+    for (size_t i = 0; i < sizeof bytes; i++)
+        bytes[i] = (uint8_t)i;
+    for (size_t n = 0; n <= sizeof bytes; n++)
+        codec_record_bytes(&b, tag, str_view(bytes, n));
+
+    struct codec_cursor c = codec_cursor_of(buf_str(&b));
+    for (size_t n = 0; n <= sizeof bytes; n++) {
+        struct codec_field f = {};
+        ck_assert(codec_record_next(&c, &f) && f.tag == tag);
+        ck_assert(f.is_bytes && str_eq(f.bytes, str_view(bytes, n)));
+    }
+    ck_assert_uint_eq(codec_cursor_left(&c), 0);
+    buf_deinit(&b);
+}
+END_TEST
+
 Suite *suite_layout(void)
 {
     Suite *s = suite_create("layout");
@@ -138,6 +160,7 @@ Suite *suite_layout(void)
     tcase_add_test(t, missing_fields_keep_their_values);
     tcase_add_test(t, values_out_of_range_are_rejected);
     tcase_add_test(t, truncated_records);
+    tcase_add_loop_test(t, fields_of_each_length_round_trip, 63, 65);
     suite_add_tcase(s, t);
     return s;
 }

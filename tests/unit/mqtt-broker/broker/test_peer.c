@@ -151,6 +151,37 @@ START_TEST(will_is_confirmed_when_all_loops_have_its_batch)
 }
 END_TEST
 
+/* Nodes of other versions read and write these bytes. */
+START_TEST(record_keeps_its_format)
+{
+    const struct str fields = STR("\0\2te"
+                                  "\1\2\3\4\5\6\7\10"
+                                  "\11\12\13\14"
+                                  "\2\1");
+    struct codec_msg msg = {.topic = STR("t"), .payload = STR("p")}, got_msg;
+    struct broker_peer_record r = {STR("te"), 0x0102030405060708, 0x090A0B0C, 2, 1, &msg}, got;
+    struct buf expected = {}, encoded = {}, record = {};
+    codec_msg_encode(&encoded, &msg);
+    buf_put_str(&expected, fields);
+    buf_put_u32(&expected, (uint32_t)encoded.n);
+    buf_put_str(&expected, buf_str(&encoded));
+
+    broker_peer_record_put(&record, &r);
+    ck_assert(str_eq(buf_str(&record), buf_str(&expected)));
+
+    for (size_t n = 0; n <= expected.n; n++) {
+        struct codec_cursor c = codec_cursor_of(str_view(expected.p, n));
+        ck_assert(broker_peer_record_next(&c, &got, &got_msg) == (n == expected.n));
+    }
+    ck_assert(got.conn_id == r.conn_id && got.sub_id == r.sub_id);
+    ck_assert(got.qos == r.qos && got.flags == r.flags);
+
+    buf_deinit(&expected);
+    buf_deinit(&encoded);
+    buf_deinit(&record);
+}
+END_TEST
+
 Suite *suite_peer(void)
 {
     Suite *s = suite_create("peer");
@@ -162,6 +193,7 @@ Suite *suite_peer(void)
     tcase_add_test(t, batches_of_older_versions_have_no_process);
     tcase_add_test(t, batch_is_refused_while_a_loop_is_busy);
     tcase_add_test(t, will_is_confirmed_when_all_loops_have_its_batch);
+    tcase_add_test(t, record_keeps_its_format);
     suite_add_tcase(s, t);
     return s;
 }
