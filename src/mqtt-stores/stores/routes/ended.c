@@ -49,7 +49,8 @@ static void remove_next_route(struct stores_client *c, struct ended_session *s)
 
 bool stores_has_room_for_removals(const struct stores_client *c)
 {
-    return c->ended.removal_bytes < WINDOW_BYTES;
+    /* Gateways that reconnect in a loop with new filters must not add routes faster than these go. */
+    return c->ended.removal_bytes < WINDOW_BYTES + c->ended.addition_bytes;
 }
 
 static void fill_window(struct stores_client *c)

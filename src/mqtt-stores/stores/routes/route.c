@@ -55,7 +55,7 @@ static void overtake_additions(const struct route_op *removal)
     }
 }
 
-static size_t removal_bytes(const struct route_op *request)
+static size_t request_bytes(const struct route_op *request)
 {
     const struct dist_route *r = &request->route;
     return sizeof *request + r->tenant.n + r->filter.n + r->group.n + r->client.n;
@@ -65,7 +65,7 @@ static size_t removal_bytes(const struct route_op *request)
 static void removal_end(const struct route_op *request)
 {
     struct stores_client *c = request->op.client;
-    c->ended.removal_bytes -= removal_bytes(request);
+    c->ended.removal_bytes -= request_bytes(request);
     if (!list_empty(&c->ended.waiting) && !c->stores->is_stopping)
         net_timer_set_by(c->net, &c->ended.timer, net_loop_now(c->net) + 1);
 }
@@ -76,7 +76,9 @@ static void route_end(struct route_op *request, enum outcome outcome)
     void *arg = request->arg;
     if (request->is_add && !request->is_overtaken)
         map_del(&request->op.client->route_additions, route_hash(request), request);
-    if (!request->is_add)
+    if (request->is_add)
+        request->op.client->ended.addition_bytes -= request_bytes(request);
+    else
         removal_end(request);
     if (outcome == OUTCOME_OK && !request->is_add && request->route.share != DIST_SHARE_NONE)
         request->op.client->on_group_route_removed(request->op.client, &request->route);
@@ -230,6 +232,7 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
     dist_key(&request->op.key, r->tenant, r->filter);
 
     if (is_add) {
+        c->ended.addition_bytes += request_bytes(request);
         map_put(&c->route_additions, route_hash(request), request);
         dist_command_begin(&request->op.bytes);
         dist_command_add(&request->op.bytes, r, member_max);
@@ -237,7 +240,7 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
         return;
     }
 
-    c->ended.removal_bytes += removal_bytes(request);
+    c->ended.removal_bytes += request_bytes(request);
 
     /* A clean session ends with ten thousand filters. A later addition may pass these removals, as it has
      * a higher incarnation. That of a persistent session may have the same. */

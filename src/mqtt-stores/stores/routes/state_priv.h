@@ -21,8 +21,8 @@ struct stores_large_matches {
 struct stores_ended {
     struct list waiting; /* ended sessions that still have routes */
     size_t waiting_bytes;
-    size_t removal_bytes;   /* of the removals of persistent routes in progress (route.c) */
-    struct net_timer timer; /* is set when one of them ends */
+    size_t addition_bytes, removal_bytes; /* of the changes of routes in progress (route.c) */
+    struct net_timer timer;               /* is set when a removal ends */
 };
 
 struct stores_route_audit {
