@@ -46,7 +46,7 @@ const char *broker_limit_exceeded(const struct broker_conn *c);
 uint8_t broker_limit_reason(const struct broker_conn *c);
 enum alarm_reason broker_limit_alarm_reason(const struct broker_conn *c);
 
-/* Removes a connection from the counts when it is freed. */
+/* Removes a connection from the counts, at the latest when it is freed. */
 void broker_limit_leave(struct broker_conn *c);
 
 /* Tells whether c may keep these bytes for as long as it is connected. Idle clients must not bring a budget

@@ -46,7 +46,8 @@ struct broker_client_loop {
     struct list put_off_requests;
     struct net_timer request_timer;
     struct broker_ended_subs { /* connections whose subscriptions are being removed */
-        struct list conns;
+        struct list members;   /* with shared ones */
+        struct list others;
         struct net_timer timer;
     } ended_subs;
     uint64_t conn_id_last;
