@@ -57,7 +57,7 @@ static void check_remaining_rows(struct engine_table *t, const struct engine_cha
         for (size_t k = 0; k < count && is_data; k++)
             is_gone = is_gone || is_dropped(row[k].key, row[i].key);
         value.n = 0;
-        int r = t->ops->get(t, NULL, row[i].key, &value);
+        int r = t->ops->get(t, row[i].key, &value);
         if (row[i].key.p[0] == TAG_DROP || is_gone)
             must(r == ENGINE_STATE_E_NONE);
         /* a row outside all spaces may be in any span */

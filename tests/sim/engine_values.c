@@ -196,7 +196,7 @@ static void reclaim_during_link(void)
     struct engine_change deletion = {.key = LINK_KEY, .is_del = true};
     w.is_linked = false;
     (void)reclaim(true);
-    check(w.table->ops->get(w.table, NULL, LINK_KEY, &value) == 0);
+    check(w.table->ops->get(w.table, LINK_KEY, &value) == 0);
     check(w.table->ops->write(w.table, &deletion, 1, /*is_synced=*/true) == 0);
     buf_deinit(&value);
 }
@@ -259,7 +259,7 @@ static void open_table(void)
     engine_fs_mem_set_faults(w.disk, &(struct engine_fs_mem_fault){.has_loose_names = true});
     check(engine_values_open(&conf, &owner, &w.table, &text) == 0);
     value_table_of(w.table)->conf.write_buffer_bytes = FILE_BYTES;
-    if (w.table->ops->get(w.table, NULL, STR("mcount"), &text) == 0)
+    if (w.table->ops->get(w.table, STR("mcount"), &text) == 0)
         memcpy(&count, text.p, sizeof count);
     buf_deinit(&text);
     check(w.synced <= count && count <= w.written);

@@ -353,7 +353,7 @@ static int copy_row(struct engine_table *table, struct str from, struct str to,
         return r;
 
     struct buf value = {0};
-    r = table->ops->get(table, NULL, from, &value);
+    r = table->ops->get(table, from, &value);
     if (r == 0)
         engine_batch_put_raw(b, to, buf_str(&value));
     buf_deinit(&value);
@@ -551,7 +551,7 @@ static void *state_main(void *arg)
 static int read_number(struct engine_state *s, struct str key, uint64_t *out)
 {
     struct buf v = {0};
-    int r = s->table->ops->get(s->table, NULL, key, &v);
+    int r = s->table->ops->get(s->table, key, &v);
     if (r == 0) {
         struct codec_cursor c = codec_cursor_of(buf_str(&v));
         *out = codec_cursor_u64(&c);

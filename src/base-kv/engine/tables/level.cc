@@ -13,6 +13,7 @@
 #include "engine/tables/level_compact.hh"
 #include "engine/tables/level_env.hh"
 #include "engine/tables/level_order.hh"
+#include "engine/tables/level_view.hh"
 
 extern "C" {
 #include "base/mem.h"
@@ -51,18 +52,6 @@ Slice slice(struct str s)
     return Slice(s.n > 0 ? s.p : "", s.n);
 }
 
-struct str view(const Slice &s)
-{
-    return str_view(s.data(), s.size());
-}
-
-int error_of(const Status &s)
-{
-    if (s.ok())
-        return 0;
-    return s.IsCorruption() ? -EBADMSG : -EIO;
-}
-
 int level_write(struct engine_table *t, const struct engine_change *change, size_t count,
                 bool is_synced)
 {
@@ -82,116 +71,94 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
     Status s = of(t)->compactor->write(&w, is_synced);
     written.bytes = w.ApproximateSize();
     of(t)->compactor->wrote(written);
-    return of(t)->env->error() < 0 ? of(t)->env->error() : error_of(s);
+    return of(t)->env->error() < 0 ? of(t)->env->error() : engine_level_error(s);
 }
 
-int level_get(struct engine_table *t, const void *snap, struct str key, struct buf *out)
+int level_get(struct engine_table *t, struct str key, struct buf *out)
 {
-    leveldb::ReadOptions o;
-    o.snapshot = static_cast<const leveldb::Snapshot *>(snap);
     std::string value;
-    uintptr_t begun = of(t)->compactor->begin_read();
-    Status s = of(t)->db->Get(o, slice(key), &value);
-    of(t)->compactor->end_read(begun);
+    Status s = of(t)->db->Get(leveldb::ReadOptions(), slice(key), &value);
     if (s.IsNotFound())
         return ENGINE_STATE_E_NONE;
     if (s.ok())
         buf_put(out, value.data(), value.size());
-    return error_of(s);
+    return engine_level_error(s);
 }
 
-const void *level_snap(struct engine_table *t)
-{
-    return of(t)->compactor->snapshot();
-}
-
-void level_release(struct engine_table *t, const void *snap)
-{
-    of(t)->compactor->release(static_cast<const leveldb::Snapshot *>(snap));
-}
-
-leveldb::Iterator *iter(struct engine_cursor *c)
-{
-    return reinterpret_cast<leveldb::Iterator *>(c);
-}
-
-void end_cursor(void *arg, void *begun)
+/* Each of the 16 parts of LevelDB's cache keeps its newest block, however large its row is. */
+void limit_cache(void *arg, void * /*unused*/)
 {
     const auto *t = static_cast<const table *>(arg);
-    t->compactor->end_read(reinterpret_cast<uintptr_t>(begun));
-
-    /* Each of the 16 parts of LevelDB's cache keeps its newest block, however large its row is. */
     if (t->cache->TotalCharge() > 2 * t->cache_bytes)
         t->cache->Prune();
 }
 
-struct engine_cursor *level_cursor(struct engine_table *t, const void *snap)
+leveldb::Iterator *current_rows(table *t, bool fills_cache)
 {
     leveldb::ReadOptions o;
-    o.snapshot = static_cast<const leveldb::Snapshot *>(snap);
-    /* The measurement of a range has no snapshot, and reads each row once. */
-    o.fill_cache = snap != nullptr;
-    uintptr_t begun = of(t)->compactor->begin_read();
-    leveldb::Iterator *it = of(t)->db->NewIterator(o);
-    it->RegisterCleanup(end_cursor, of(t), reinterpret_cast<void *>(begun));
-    return reinterpret_cast<struct engine_cursor *>(it);
+    o.fill_cache = fills_cache;
+    leveldb::Iterator *rows = t->db->NewIterator(o);
+    rows->RegisterCleanup(limit_cache, t, nullptr);
+    return rows;
 }
 
-/* An iterator skips a damaged block and stays valid. Only its status tells. */
-int at(leveldb::Iterator *it, struct engine_row *out)
+engine_level_view *view_of(const void *snap)
 {
-    int error = error_of(it->status());
-    if (error < 0)
-        return error;
-    if (!it->Valid())
-        return ENGINE_STATE_E_NONE;
-    out->key = view(it->key());
-    out->value = view(it->value());
-    return 0;
+    return static_cast<engine_level_view *>(const_cast<void *>(snap));
+}
+
+const void *level_snap(struct engine_table *t)
+{
+    auto *view = new engine_level_view(current_rows(of(t), /*fills_cache=*/true));
+    of(t)->compactor->view_begins(view);
+    return view;
+}
+
+void level_release(struct engine_table *t, const void *snap)
+{
+    of(t)->compactor->view_ends(snap);
+    delete view_of(snap);
+}
+
+engine_level_cursor *cursor_of(struct engine_cursor *c)
+{
+    return reinterpret_cast<engine_level_cursor *>(c);
+}
+
+/* The measurement of a range has no view, and reads each row once. */
+struct engine_cursor *level_cursor(struct engine_table *t, const void *snap)
+{
+    auto *c = snap != nullptr ? new engine_level_cursor(view_of(snap))
+                              : new engine_level_cursor(current_rows(of(t), /*fills_cache=*/false));
+    return reinterpret_cast<struct engine_cursor *>(c);
 }
 
 int level_seek(struct engine_cursor *c, struct str key, bool is_before, struct engine_row *out)
 {
-    if (key.n > 0)
-        iter(c)->Seek(slice(key));
-    if (is_before && key.n > 0 && iter(c)->Valid())
-        iter(c)->Prev();
-    else if (is_before)
-        iter(c)->SeekToLast();
-    else if (key.n == 0)
-        iter(c)->SeekToFirst();
-    return at(iter(c), out);
+    return cursor_of(c)->seek(key, is_before, out);
 }
 
 int level_step(struct engine_cursor *c, bool is_back, struct engine_row *out)
 {
-    if (!iter(c)->Valid())
-        return at(iter(c), out);
-    if (is_back)
-        iter(c)->Prev();
-    else
-        iter(c)->Next();
-    return at(iter(c), out);
+    return cursor_of(c)->step(is_back, out);
 }
 
 void level_cursor_free(struct engine_cursor *c)
 {
-    delete iter(c);
+    delete cursor_of(c);
 }
 
 uint64_t level_size(struct engine_table *t, struct str from, struct str to)
 {
     leveldb::Range range(slice(from), slice(to));
     uint64_t n = 0;
-    uintptr_t begun = of(t)->compactor->begin_read();
     of(t)->db->GetApproximateSizes(&range, 1, &n);
-    of(t)->compactor->end_read(begun);
     return n;
 }
 
 int level_cut(struct engine_table *t)
 {
-    return error_of(of(t)->compactor->write(nullptr));
+    return engine_level_error(of(t)->compactor->write(nullptr));
 }
 
 void level_close(struct engine_table *t)
@@ -210,6 +177,35 @@ const struct engine_table_ops level_ops = {
     level_write, level_get,         nullptr,   level_snap,  level_release, level_cursor, level_seek,
     level_step,  level_cursor_free, level_cut, level_close, level_size,    nullptr,
 };
+
+/* Releases up to 0.3.0 have used snapshots, so one of their tables may end with a deletion whose row
+ * begins the next table (level_view.hh). A second deletion will overlap both. */
+Status repeat_deletions(table *t, const std::string &dir)
+{
+    leveldb::WriteBatch deletions;
+    bool has_deletion = false;
+    std::string value;
+    for (const std::string &key : engine_level_keys_in_two_tables(t->env, dir)) {
+        if (!t->db->Get(leveldb::ReadOptions(), key, &value).IsNotFound())
+            continue;
+        deletions.Delete(key);
+        has_deletion = true;
+    }
+
+    leveldb::WriteOptions synced;
+    synced.sync = true;
+    return has_deletion ? t->db->Write(synced, &deletions) : Status::OK();
+}
+
+Status open_database(table *t, const leveldb::Options &options, const std::string &dir)
+{
+    /* LevelDB may begin a compaction at once, which could lose one of those deletions. */
+    std::unique_lock<std::mutex> pause = t->env->pause_jobs();
+    Status s = t->env->prepare(dir);
+    if (s.ok())
+        s = leveldb::DB::Open(options, dir, &t->db);
+    return s.ok() ? repeat_deletions(t, dir) : s;
+}
 
 } // namespace
 
@@ -236,9 +232,7 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf,
     o.max_open_files = OPEN_FILES_MAX;
     if (conf->write_buffer_bytes > 0)
         o.write_buffer_size = conf->write_buffer_bytes;
-    Status s = t->env->prepare(conf->dir);
-    if (s.ok())
-        s = leveldb::DB::Open(o, conf->dir, &t->db);
+    Status s = open_database(t, o, conf->dir);
     if (!s.ok()) {
         std::string why = s.ToString();
         buf_put(out_why, why.data(), why.size());
@@ -246,7 +240,7 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf,
         return s.IsCorruption() || s.IsInvalidArgument() ? -EBADMSG : -EIO;
     }
     t->compactor = new engine_level_compactor(
-        t->db, t->cache, t->env,
+        t->db, t->cache, t->env, conf->dir,
         std::chrono::microseconds(conf->calm_usec > 0 ? conf->calm_usec : 5 * USEC_SEC));
     *out = &t->head;
     return 0;
@@ -280,5 +274,5 @@ extern "C" int engine_level_rebuild(const struct engine_state_conf *conf,
         s = db->Write(leveldb::WriteOptions(), nullptr); /* fails if the compaction has */
     }
     delete db;
-    return error_of(s);
+    return engine_level_error(s);
 }

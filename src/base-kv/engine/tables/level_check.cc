@@ -311,6 +311,26 @@ int engine_level_mend_tables(engine_level_env *env, const std::string &dir)
     return r;
 }
 
+std::vector<std::string> engine_level_keys_in_two_tables(engine_level_env *env,
+                                                         const std::string &dir)
+{
+    engine_level_tables tables;
+    std::string ignored;
+    (void)read_tables(env, dir, nullptr, &ignored, &tables); /* LevelDB has just written them */
+
+    std::map<std::string, size_t> first_counts;
+    for (const auto &[number, table] : tables)
+        first_counts[table.first] += table.is_live;
+
+    std::vector<std::string> keys;
+    for (const auto &[number, table] : tables) {
+        size_t own_count = table.first == table.last ? 1 : 0;
+        if (table.is_live && first_counts[table.last] > own_count)
+            keys.push_back(table.last);
+    }
+    return keys;
+}
+
 int engine_level_scrubber::step(engine_level_env *env, const std::string &dir,
                                 struct engine_scrub *scrub)
 {

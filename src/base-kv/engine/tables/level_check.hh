@@ -11,6 +11,10 @@ bool engine_level_lose_block(engine_level_env *env, const std::string &path, uin
 /* RepairDB would drop a table with a damaged index, and abort at one without rows. Returns 0 or -errno. */
 int engine_level_mend_tables(engine_level_env *env, const std::string &dir);
 
+/* The keys with which one table ends and another one begins. */
+std::vector<std::string> engine_level_keys_in_two_tables(engine_level_env *env,
+                                                         const std::string &dir);
+
 class engine_level_scrubber
 {
   public:

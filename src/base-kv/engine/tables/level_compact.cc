@@ -24,9 +24,10 @@ constexpr unsigned BUSY_PERIODS_MAX = 4;      /* neither do those of a steady lo
 constexpr uint64_t DEAD_DIVISOR = 8;          /* C3 */
 constexpr uint64_t STEP_BYTES = 32 << 20;     /* C4 */
 constexpr uint64_t DEAD_STEP_FACTOR = 4; /* dead rows are only read, so a step takes more of them */
-constexpr uint64_t STEP_WRITE_BYTES = 24 << 20;  /* C5 */
-constexpr uint64_t WARNING_BYTES = 16 << 20;     /* C6: before that limit */
-constexpr int WARNING_FILES = 10;                /* C6: of level 0; LevelDB stops at 12 */
+constexpr uint64_t STEP_WRITE_BYTES = 24 << 20; /* C5 */
+constexpr uint64_t WARNING_BYTES = 16 << 20;    /* C6: before that limit */
+constexpr int WARNING_FILES = 10;               /* C6: of level 0; LevelDB stops at 12 */
+constexpr int LEVELS = 7;
 constexpr size_t LONG_KEY_BYTES = 1 << 10;       /* C7 */
 constexpr uint64_t LONG_KEY_BYTES_MAX = 8 << 20; /* C7 */
 constexpr uint64_t INDEX_COPIES = 3; /* C7: while a compaction builds an index and opens it */
@@ -35,20 +36,24 @@ constexpr usec_t EARLY_LAG = 50 * USEC_MSEC, LATE_LAG = 500 * USEC_MSEC;
 } // namespace
 
 engine_level_compactor::engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache,
-                                               engine_level_env *env,
+                                               engine_level_env *env, std::string dir,
                                                std::chrono::microseconds calm)
-    : db_(db), cache_(cache), env_(env), calm_(calm)
+    : db_(db), cache_(cache), env_(env), dir_(std::move(dir)), calm_(calm)
 {
     std::random_device device;
     for (int i = 0; i < 16; i++)
         unused_suffix_ += static_cast<char>(device());
     rng_init(&random_, 1);
     load_samples();
-    env_->set_after_job([this] { report_lag(); });
+    env_->set_after_job([this] {
+        report_lag();
+        note_unused_files();
+    });
 }
 
 engine_level_compactor::~engine_level_compactor()
 {
+    env_->set_after_job(nullptr);
     {
         std::lock_guard<std::mutex> hold(mutex_);
         is_stopping_ = true;
@@ -56,15 +61,41 @@ engine_level_compactor::~engine_level_compactor()
     }
     if (thread_.joinable())
         thread_.join();
-    env_->set_after_job(nullptr);
+}
+
+long engine_level_compactor::file_count(int level) const
+{
+    std::string text;
+    db_->GetProperty("leveldb.num-files-at-level" + std::to_string(level), &text);
+    return std::strtol(text.c_str(), nullptr, 10);
+}
+
+/* Call it with the mutex. */
+void engine_level_compactor::wake()
+{
+    if (!thread_.joinable())
+        thread_ = std::thread(&engine_level_compactor::run, this);
+    cond_.notify_all();
+}
+
+/* C8. Only the thread of LevelDB creates and removes tables, so the two counts belong to one moment. */
+void engine_level_compactor::note_unused_files()
+{
+    long used_count = 0;
+    for (int level = 0; level < LEVELS; level++)
+        used_count += file_count(level);
+    bool has_unused_files = env_->table_count(dir_) > static_cast<size_t>(used_count);
+
+    std::lock_guard<std::mutex> hold(mutex_);
+    has_unused_files_ = has_unused_files;
+    if (has_unused_files)
+        wake();
 }
 
 void engine_level_compactor::report_lag()
 {
     std::lock_guard<std::mutex> hold(lag_mutex_);
-    std::string text;
-    db_->GetProperty("leveldb.num-files-at-level0", &text);
-    long files = std::strtol(text.c_str(), nullptr, 10);
+    long files = file_count(0);
     usec_t lag = files == WARNING_FILES ? EARLY_LAG : 0;
     if (files > WARNING_FILES || put_bytes_ + WARNING_BYTES > put_bytes_max_)
         lag = LATE_LAG;
@@ -98,9 +129,7 @@ void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteB
     leveldb::ReadOptions options;
     options.fill_cache = false;
     std::string value;
-    uintptr_t begun = begin_read();
     uint64_t bytes = db_->Get(options, key, &value).ok() ? key.size() + value.size() : 0;
-    end_read(begun);
     /* LevelDB merges a file after 100 reads in vain. Beside value files, only rows of an older format are large. */
     bool is_small = has_small_rows && value.size() < ENGINE_VALUE_BYTES_MIN;
     small_distance_ =
@@ -155,18 +184,14 @@ void engine_level_compactor::wrote(const written &write)
     unwritten_.clear();
     long_key_bytes_ += unreported_long_key_bytes_;
     unreported_long_key_bytes_ = 0;
-    if (!thread_.joinable())
-        thread_ = std::thread(&engine_level_compactor::run, this);
-    cond_.notify_all();
+    wake();
     cond_.wait(hold, may_write);
 }
 
-const leveldb::Snapshot *engine_level_compactor::snapshot()
+void engine_level_compactor::view_begins(const void *view)
 {
-    const leveldb::Snapshot *snapshot = db_->GetSnapshot();
     std::lock_guard<std::mutex> hold(mutex_);
-    snapshots_[snapshot] = write_;
-    return snapshot;
+    views_[view] = write_;
 }
 
 /* -- Any thread */
@@ -181,27 +206,10 @@ leveldb::Status engine_level_compactor::write(leveldb::WriteBatch *batch, bool i
     return db_->Write(options, batch);
 }
 
-uintptr_t engine_level_compactor::begin_read() const
-{
-    return step_edges_;
-}
-
-void engine_level_compactor::end_read(uintptr_t begun)
-{
-    if (begun % 2 == 0 && begun == step_edges_)
-        return;
-
-    std::lock_guard<std::mutex> hold(mutex_);
-    has_unused_files_ = true;
-    cond_.notify_all();
-}
-
-/* With the mutex, because the next snapshot may get the same address. */
-void engine_level_compactor::release(const leveldb::Snapshot *snapshot)
+void engine_level_compactor::view_ends(const void *view)
 {
     std::lock_guard<std::mutex> hold(mutex_);
-    db_->ReleaseSnapshot(snapshot);
-    snapshots_.erase(snapshot);
+    views_.erase(view);
 }
 
 /* -- The thread that compacts */
@@ -264,13 +272,13 @@ void engine_level_compactor::run()
     }
 }
 
-/* Returns the samples that no snapshot holds back (C2), between the two ends of the database. */
+/* Returns the samples that no view holds back (C2), between the two ends of the database. */
 std::vector<engine_level_compactor::sample> engine_level_compactor::take_samples()
 {
     std::lock_guard<std::mutex> hold(mutex_);
     uint64_t seen_by_all = UINT64_MAX;
-    for (const auto &snapshot : snapshots_)
-        seen_by_all = std::min(seen_by_all, snapshot.second);
+    for (const auto &view : views_)
+        seen_by_all = std::min(seen_by_all, view.second);
     std::vector<sample> taken{{"", 0, 0}};
     new_bytes_ = 0;
     long_key_bytes_ = 0;
@@ -316,7 +324,7 @@ void engine_level_compactor::limit_writer(uint64_t put_bytes_max)
     cond_.notify_all();
 }
 
-/* During a backup, LevelDB may have moved a row and its deletion to the lowest level. It rewrites a file
+/* LevelDB may have put a write buffer with a row and its deletion at the lowest level. It rewrites a file
  * there only for a key from above, so an unused key is deleted beside each sample. */
 void engine_level_compactor::compact_step(const sample *first, const sample *last)
 {
@@ -330,9 +338,7 @@ void engine_level_compactor::compact_step(const sample *first, const sample *las
     std::string end_key = last->key + unused_suffix_;
     leveldb::Slice begin(first->key), end(end_key);
     limit_writer(put_bytes_ + STEP_WRITE_BYTES);
-    step_edges_++;
     db_->CompactRange(&begin, &end);
-    step_edges_++;
     limit_writer(UINT64_MAX);
     report_lag();
     for (const sample *s = first; s <= last; s++) {

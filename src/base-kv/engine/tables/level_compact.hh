@@ -6,7 +6,7 @@
  * between neighbouring samples.
  *
  * C1 A sample is a row in the write that caused it, so a restart does not lose it.
- * C2 A sample waits for the end of older snapshots, as a compaction keeps the rows that they see.
+ * C2 A sample waits for the end of older views. They keep their files, so a compaction would only take space.
  * C3 Keys are compacted when an eighth of their bytes is dead, so the cost stays in proportion.
  * C4 One step merges few files: it needs little free space, and the destructor waits for one step.
  * C5 A fast writer waits for the end of a step. LevelDB would otherwise merge new files without end,
@@ -14,8 +14,8 @@
  * C6 Views wait behind a stopped writer. So the owner is warned in time, and slows the source of the rows.
  * C7 A long key fills a block, so it is also in the index of its file, which stays in memory. That holds for
  * a deletion too. The compactor does not wait for calm while many of them are written.
- * C8 A reader keeps the files that a step replaces, and LevelDB removes files only after a flush or a
- * compaction. So a reader that has overlapped a step asks for a flush when it ends. */
+ * C8 A reader keeps the files that a merge replaces, and LevelDB removes files only after a flush or a
+ * merge. So the compactor flushes in each calm period while such files exist. */
 #pragma once
 
 #include <atomic>
@@ -42,7 +42,7 @@ class engine_level_compactor final
   public:
     /* calm: the time without new samples before a compaction begins */
     engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache, engine_level_env *env,
-                           std::chrono::microseconds calm);
+                           std::string dir, std::chrono::microseconds calm);
     ~engine_level_compactor();
 
     struct written {
@@ -57,15 +57,11 @@ class engine_level_compactor final
      * and `wrote` after the write; it may wait (C5). */
     void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch, bool has_small_rows);
     void wrote(const written &write);
-    const leveldb::Snapshot *snapshot();
+    void view_begins(const void *view);
 
     /* Any thread may call. All writes pass here; an empty pointer starts a new write buffer. */
     leveldb::Status write(leveldb::WriteBatch *batch, bool is_synced = false);
-    void release(const leveldb::Snapshot *snapshot);
-
-    /* C8: call them around each read, and pass the result of the first to the second. */
-    uintptr_t begin_read() const;
-    void end_read(uintptr_t begun);
+    void view_ends(const void *view);
 
   private:
     struct sample {
@@ -76,7 +72,10 @@ class engine_level_compactor final
 
     void load_samples();
     void count_dead(const leveldb::Slice &key, uint64_t bytes, leveldb::WriteBatch *batch);
+    long file_count(int level) const;
     void report_lag();
+    void note_unused_files();
+    void wake();
     void run();
     void flush();
     bool has_many_long_keys() const;
@@ -91,6 +90,7 @@ class engine_level_compactor final
     leveldb::DB *const db_;
     leveldb::Cache *const cache_;
     engine_level_env *const env_;
+    const std::string dir_;
     const std::chrono::microseconds calm_;
     std::string unused_suffix_; /* no key ends with it */
 
@@ -106,13 +106,11 @@ class engine_level_compactor final
 
     std::mutex mutex_, lag_mutex_, write_mutex_;
     std::map<std::string, sample> samples_;
-    std::map<const leveldb::Snapshot *, uint64_t>
-        snapshots_;                          /* with the last write that each sees */
+    std::map<const void *, uint64_t> views_; /* with the last write that each sees */
     uint64_t new_bytes_ = 0;                 /* of the samples that no compaction has considered */
     uint64_t long_key_bytes_ = 0; /* written since the last compaction began */
     std::atomic<uint64_t> written_bytes_{0}; /* since the last flush */
     std::atomic<uint64_t> put_bytes_{0}, put_bytes_max_{UINT64_MAX}; /* C5 */
-    std::atomic<uintptr_t> step_edges_{0}; /* C8: begins and ends of steps; odd during one */
     bool has_unused_files_ = false;        /* C8 */
     std::atomic<bool> is_stopping_{false};
     std::condition_variable cond_;

@@ -292,6 +292,13 @@ Status check_manifest(engine_level_env *env, const std::string &path, const std:
 
 } // namespace
 
+int engine_level_error(const Status &status)
+{
+    if (status.ok())
+        return 0;
+    return status.IsCorruption() ? -EBADMSG : -EIO;
+}
+
 Status engine_level_status(const std::string &what, int error)
 {
     if (error >= 0)
@@ -423,6 +430,15 @@ Status engine_level_env::GetChildren(const std::string &dir, std::vector<std::st
     return engine_level_status(dir, r);
 }
 
+size_t engine_level_env::table_count(const std::string &dir)
+{
+    std::vector<std::string> names;
+    (void)GetChildren(dir, &names);
+    return static_cast<size_t>(std::count_if(names.begin(), names.end(), [](const auto &name) {
+        return is_table(name) && number_of(name) > 0;
+    }));
+}
+
 Status engine_level_env::RemoveFile(const std::string &path)
 {
     uint64_t bytes = 0;
@@ -507,7 +523,10 @@ void engine_level_env::run()
         auto job = jobs_.front();
         jobs_.pop_front();
         hold.unlock();
-        job.first(job.second);
+        {
+            std::lock_guard<std::mutex> hold_job(job_mutex_);
+            job.first(job.second);
+        }
         {
             std::lock_guard<std::mutex> hold_function(after_job_mutex_);
             if (after_job_)

@@ -79,6 +79,15 @@ class engine_level_env final : public leveldb::Env
     /* True if the operation with this result must be repeated. */
     bool waited_for_space(int error) const;
 
+    /* LevelDB begins no merge while the result lives. */
+    std::unique_lock<std::mutex> pause_jobs()
+    {
+        return std::unique_lock<std::mutex>(job_mutex_);
+    }
+
+    /* Counts the tables in the directory, also those that only a reader still needs. */
+    size_t table_count(const std::string &dir);
+
     /* The function runs after each merge of LevelDB, on its thread. */
     void set_after_job(std::function<void()> function)
     {
@@ -98,7 +107,7 @@ class engine_level_env final : public leveldb::Env
     std::atomic<int> error_{0};
     std::atomic<bool> is_damaged_{false};
     std::atomic<uint64_t> name_count_{0}, synced_name_count_{0}; /* of created files */
-    std::mutex mutex_, after_job_mutex_;
+    std::mutex mutex_, job_mutex_, after_job_mutex_;
     std::function<void()> after_job_;
     std::condition_variable cond_;
     std::deque<std::pair<void (*)(void *), void *>> jobs_;
@@ -107,4 +116,5 @@ class engine_level_env final : public leveldb::Env
 };
 
 leveldb::Status engine_level_status(const std::string &what, int error);
+int engine_level_error(const leveldb::Status &status); /* 0, -EBADMSG or -EIO */
 std::string engine_level_block_fault(uint64_t offset, bool was_read);

@@ -229,12 +229,12 @@ static uint64_t snap_seq(const struct engine_mem *m, const void *snap)
     return snap != NULL ? ((const struct snap *)snap)->seq : m->seq;
 }
 
-static int table_get(struct engine_table *t, const void *snap, struct str key, struct buf *out)
+static int table_get(struct engine_table *t, struct str key, struct buf *out)
 {
     struct engine_mem *m = ((struct table *)t)->mem;
     pthread_mutex_lock(&m->mutex);
     const struct engine_mem_row *r = row_find(m, key);
-    const struct engine_mem_version *v = r != NULL ? visible_version(r, snap_seq(m, snap)) : NULL;
+    const struct engine_mem_version *v = r != NULL ? visible_version(r, m->seq) : NULL;
     if (v != NULL)
         buf_put(out, v->data, v->n);
     pthread_mutex_unlock(&m->mutex);

@@ -41,7 +41,7 @@ struct engine_table_ops {
     int (*write)(struct engine_table *t, const struct engine_change *change, size_t count,
                  bool is_synced);
     /* Returns 0, ENGINE_STATE_E_NONE or -errno. */
-    int (*get)(struct engine_table *t, const void *snap, struct str key, struct buf *out);
+    int (*get)(struct engine_table *t, struct str key, struct buf *out);
     /* Gives the row `to` the value of `from` without writing that value again. Returns 0, -errno, or
      * ENGINE_STATE_E_NONE if the value is in no value file. May be NULL. */
     int (*link)(struct engine_table *t, struct str from, struct str to);

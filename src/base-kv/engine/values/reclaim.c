@@ -153,7 +153,7 @@ static int64_t list_moves(const struct round *r, struct engine_change *out)
         struct str value = codec_cursor_sized(&c);
         struct value_pointer now;
         stored.n = 0;
-        e = index->ops->get(index, NULL, key, &stored);
+        e = index->ops->get(index, key, &stored);
         if (e == 0 && engine_value_pointer_of(key, buf_str(&stored), &now) &&
             now.position == position)
             out[count++] = (struct engine_change){.key = key, .value = value};

@@ -56,15 +56,15 @@ static int table_write(struct engine_table *table, const struct engine_change *c
     return err_trace(r);
 }
 
-static int table_get(struct engine_table *table, const void *snap, struct str key, struct buf *out)
+static int table_get(struct engine_table *table, struct str key, struct buf *out)
 {
     struct value_table *t = value_table_of(table);
     struct value_reader reader = {.table = t};
     struct value_pointer p;
     struct value_pin pin;
     size_t at = out->n;
-    engine_value_pin_add(t, &pin, snap);
-    int r = t->index->ops->get(t->index, pin.snap, key, out);
+    engine_value_pin_add(t, &pin, NULL);
+    int r = t->index->ops->get(t->index, key, out);
     if (r == 0 && out->n > at &&
         engine_value_pointer_of(key, str_view(out->p + at, out->n - at), &p)) {
         out->n = at;
@@ -87,7 +87,7 @@ static int table_link(struct engine_table *table, struct str from, struct str to
     pthread_mutex_lock(&t->write_mutex);
     int r = t->error;
     if (r == 0)
-        r = t->index->ops->get(t->index, NULL, from, &stored);
+        r = t->index->ops->get(t->index, from, &stored);
     if (r == 0 && !engine_value_pointer_of(from, buf_str(&stored), &p))
         r = ENGINE_STATE_E_NONE;
 

@@ -9,6 +9,7 @@ Suite *suite_compact(void);
 Suite *suite_verify(void);
 Suite *suite_damage(void);
 Suite *suite_names(void);
+Suite *suite_deleted(void);
 
 Suite *unit_suites(int i)
 {
@@ -29,6 +30,8 @@ Suite *unit_suites(int i)
         return suite_damage();
     case 7:
         return suite_names();
+    case 8:
+        return suite_deleted();
     default:
         return NULL;
     }
