@@ -49,9 +49,11 @@ static uint64_t publisher_of(const struct stores_insert *insert, const struct co
 
 /* ---- the beginning and the end ---- */
 
-size_t stores_broadcast_step_receivers(const struct stores_client *c)
+size_t stores_broadcast_step_receivers(const struct stores_insert *insert)
 {
-    return c->stores->conf.has_tiny_steps ? TINY_STEP_RECEIVERS : STORES_STEP_RECEIVERS;
+    if (insert->client->stores->conf.has_tiny_steps)
+        return TINY_STEP_RECEIVERS;
+    return STORES_STEP_RECEIVERS / insert->receiver_cost;
 }
 
 static size_t range_count(const struct stores_insert *insert, size_t first_bucket,
@@ -77,7 +79,7 @@ static size_t copy_bytes(const struct stores_insert *insert, const struct codec_
 static bool needs_steps(const struct stores_insert *insert, const struct codec_msg *msg,
                         const struct stores_receiver *r, size_t count)
 {
-    if (count > stores_broadcast_step_receivers(insert->client))
+    if (count > stores_broadcast_step_receivers(insert))
         return true;
 
     /* Two hundred of the longest client identifiers exceed a command, and no receiver would get the message. */
@@ -111,7 +113,7 @@ static void heads_put(struct stores_broadcast *b, struct inbox_message m,
                       const struct codec_msg *msg)
 {
     size_t size = stores_insert_put_head(&b->head, &m, msg);
-    b->step_receivers = stores_broadcast_step_receivers(b->insert->client);
+    b->step_receivers = stores_broadcast_step_receivers(b->insert);
     if (size < BARE_BYTES_MIN && !b->insert->client->stores->conf.has_tiny_steps)
         return;
 

@@ -19,6 +19,10 @@
 /* For so many queues, one entry each takes more memory than a copy of a full set of exchanges. */
 #define SHARING_RECEIVERS_MIN 256u
 
+/* A group writes a lease for each message, and its member answers with a command that writes four rows. If a
+ * message for ten thousand groups came in steps of the usual size, all readers would wait for these rows. */
+#define GROUP_COST 4u
+
 /* Readers of a named queue recognise a repeat by its seq, so it must not get a second one. An ordered group
  * needs its queue for QoS 0 too, which should not be lost for that with the leader of another node. */
 static bool must_be_stored_once(const struct stores_receiver *r, size_t count)
@@ -33,6 +37,14 @@ static bool must_be_stored_once(const struct stores_receiver *r, size_t count)
             (r[i].qos == 0 && str_has_prefix(r[i].client, STR(INBOX_GROUP_PREFIX "$oshare/"))))
             return true;
     return false;
+}
+
+static unsigned receiver_cost(const struct stores_receiver *r, size_t count)
+{
+    size_t group_count = 0;
+    while (group_count < count && inbox_is_group(r[group_count].client))
+        group_count++;
+    return group_count > 0 ? (unsigned)(1 + (GROUP_COST - 1) * group_count / count) : 1;
 }
 
 static size_t longest_name(const struct stores_receiver *r, size_t count)
@@ -67,6 +79,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     struct stores_insert init = {.client = c,
                                  .cb = cb,
                                  .arg = arg,
+                                 .receiver_cost = receiver_cost(r, count),
                                  .is_will = from->is_will,
                                  .is_replay = from->is_replay,
                                  .cancel_group = from->cancel_group,
@@ -102,7 +115,8 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     /* Each queue remembers a will, or a message of QoS 2. The receivers of a broadcast share that memory,
      * but their messages expire a little later. */
     bool shares_memory = m.publisher != 0 && m.lifetime_ms == 0 && count >= SHARING_RECEIVERS_MIN;
-    m.is_broadcast = m.is_compact && (shares_memory || count > stores_broadcast_step_receivers(c));
+    m.is_broadcast =
+        m.is_compact && (shares_memory || count > stores_broadcast_step_receivers(insert));
     if (m.is_compact && from->is_replay)
         m.payload = stores_series_of_retained(tenant, msg);
     else if (m.is_compact && !inbox_is_group(r[count - 1].client)) /* sessions come last */

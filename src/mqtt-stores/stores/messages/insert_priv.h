@@ -15,6 +15,7 @@ struct stores_insert {
     unsigned pending_count;        /* its commands in progress, and one while it may send more */
     struct stores_broadcast *broadcast; /* NULL: it sends no more commands */
     bool is_paced;                      /* its commands count for the window of the broadcasts */
+    unsigned receiver_cost;             /* on average, if that of a session is 1 */
     struct cluster_parcel *parcel;      /* of a replay (broadcast.c) */
     bool is_will, is_replay, is_expendable;
     uint64_t cancel_group;
@@ -43,7 +44,7 @@ void stores_insert_send(struct stores_insert *insert, struct buf command, struct
 void stores_insert_release(struct stores_insert *insert, enum outcome outcome);
 
 /* broadcast.c */
-size_t stores_broadcast_step_receivers(const struct stores_client *c);
+size_t stores_broadcast_step_receivers(const struct stores_insert *insert);
 /* Tells whether the message needs steps, or must wait for one that does. */
 bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct codec_msg *msg,
                                 const struct stores_receiver *r, size_t count);

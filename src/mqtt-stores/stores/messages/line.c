@@ -87,7 +87,7 @@ void stores_broadcast_count_step(struct stores_insert *insert, struct stores_ste
     if (!insert->is_paced)
         return;
 
-    all->sent_receivers += (size_t)change * step.receiver_count;
+    all->sent_receivers += (size_t)change * step.receiver_count * insert->receiver_cost;
     all->sent_bytes += (size_t)change * step.command_len;
     if (step.is_bare && insert->broadcast != NULL)
         insert->broadcast->bare_count += (size_t)change;

@@ -15,8 +15,9 @@ struct stores_broadcasts {
     struct list turns; /* the same lines; the first one is next */
     struct net_timer timer;
     size_t waiting_bytes;
-    size_t sent_receivers, sent_bytes; /* of the steps without an answer */
-    usec_t sent_at;                    /* of the last step */
+    size_t sent_receivers,
+        sent_bytes; /* of the steps without an answer; receivers with their cost */
+    usec_t sent_at; /* of the last step */
     bool is_stopped;
 };
 
