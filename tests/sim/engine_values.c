@@ -148,7 +148,7 @@ static bool write_some(void)
 static void toggle_view(struct view *v)
 {
     if (v->snap == NULL) {
-        *v = (struct view){w.table->ops->snap(w.table), w.written};
+        *v = (struct view){w.table->ops->snap(w.table, /*is_long=*/w.written % 2 == 0), w.written};
         return;
     }
     if (!w.is_failing)

@@ -163,8 +163,13 @@ void engine_state_write(struct engine_state *s, struct engine_batch *b, void *ow
  * applied index. */
 void engine_state_sync(struct engine_state *s, void *owner, uint64_t tag);
 
-/* Completes with a view of the rows directly after the earlier batches. */
+/* Completes with a view of the rows directly after the earlier batches. It keeps all files of its
+ * moment. */
 void engine_state_view(struct engine_state *s, void *owner, uint64_t tag);
+
+/* The same for a backup or a transfer. This view keeps only replaced rows, but its end may delay writes for
+ * one merge of LevelDB. */
+void engine_state_long_view(struct engine_state *s, void *owner, uint64_t tag);
 
 /* Returns a new, unused space number. Any thread may call. */
 uint64_t engine_state_new_space(struct engine_state *s);

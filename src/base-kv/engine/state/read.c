@@ -2,6 +2,9 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "engine/state/thread_priv.h"
 
+/* A cursor keeps all files of its moment on the disk, so a long transfer takes new ones. */
+#define CURSOR_BYTES (4u << 20)
+
 struct span {
     struct buf lo, hi;
     size_t prefix; /* number of bytes at the start of a key that callers do not see */
@@ -142,9 +145,10 @@ struct engine_view *engine_view_free(struct engine_state *s, struct engine_view 
 
 struct engine_iter {
     struct engine_state *s;
+    const void *snap;
     struct engine_cursor *c; /* NULL: the rows cannot be read */
-    struct span span;
-    bool has_begun;
+    struct span span;        /* lo: where the next cursor begins */
+    size_t bytes;            /* that this cursor has read */
 };
 
 struct engine_iter *engine_iter_new(struct engine_state *s, const struct engine_view *view,
@@ -153,8 +157,8 @@ struct engine_iter *engine_iter_new(struct engine_state *s, const struct engine_
     struct engine_scan scan = {.space = space, .from = from, .to = to};
     struct engine_iter *it = mem_new(sizeof *it);
     it->s = s;
-    const void *snap = view != NULL ? view->snap : NULL;
-    it->c = begin_read(s, view, &scan) ? s->table->ops->cursor(s->table, snap) : NULL;
+    it->snap = view != NULL ? view->snap : NULL;
+    it->c = begin_read(s, view, &scan) ? s->table->ops->cursor(s->table, it->snap) : NULL;
     it->span = span_of(&scan);
     return it;
 }
@@ -165,13 +169,22 @@ int engine_iter_next(struct engine_iter *it, struct str *out_key, struct str *ou
         return -EBADMSG;
     const struct engine_table_ops *ops = it->s->table->ops;
     struct engine_row row;
-    int r = it->has_begun ? ops->step(it->c, false, &row)
-                          : ops->seek(it->c, buf_str(&it->span.lo), false, &row);
-    it->has_begun = true;
+    int r = it->bytes > 0 ? ops->step(it->c, false, &row) : 0;
+    if (r == 0 && it->bytes >= CURSOR_BYTES) {
+        if (has_passed_hole(it->s, &it->span, &row, false))
+            return -EBADMSG;
+        it->span.lo.n = it->bytes = 0;
+        buf_put_str(&it->span.lo, row.key);
+        ops->cursor_free(it->c);
+        it->c = ops->cursor(it->s->table, it->snap);
+    }
+    if (it->bytes == 0)
+        r = ops->seek(it->c, buf_str(&it->span.lo), false, &row);
     if (r >= 0 && has_passed_hole(it->s, &it->span, r == 0 ? &row : NULL, false))
         return -EBADMSG;
     if (r != 0)
         return note_damage(it->s, r);
+    it->bytes += row.key.n + row.value.n;
     if (!in_span(&it->span, row.key))
         return ENGINE_STATE_E_NONE;
     r = engine_value_is_unread(row.value) ? ops->load(it->c, &row) : 0;

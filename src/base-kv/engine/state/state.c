@@ -42,6 +42,7 @@ struct job {
     uint64_t tag;
     usec_t queued_at;
     bool is_internal; /* no completion is posted */
+    bool is_long;     /* of a view */
     struct engine_view *view;
 };
 
@@ -115,6 +116,13 @@ void engine_state_sync(struct engine_state *s, void *owner, uint64_t tag)
 void engine_state_view(struct engine_state *s, void *owner, uint64_t tag)
 {
     enqueue(s, job_new(JOB_VIEW, NULL, owner, tag));
+}
+
+void engine_state_long_view(struct engine_state *s, void *owner, uint64_t tag)
+{
+    struct job *j = job_new(JOB_VIEW, NULL, owner, tag);
+    j->is_long = true;
+    enqueue(s, j);
 }
 
 /* Queues a write of the new limit of the reserved space numbers, so that no number is used again
@@ -440,7 +448,8 @@ static bool run_next_job(struct engine_state *s)
         r = s->table->ops->cut != NULL ? s->table->ops->cut(s->table) : 0;
     else if (r == 0) {
         j->view = mem_new(sizeof *j->view);
-        j->view->snap = engine_state_table_hold(s) ? s->table->ops->snap(s->table) : NULL;
+        j->view->snap =
+            engine_state_table_hold(s) ? s->table->ops->snap(s->table, j->is_long) : NULL;
     }
     if (r < 0)
         engine_state_fail(s, r);

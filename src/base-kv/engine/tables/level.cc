@@ -93,31 +93,49 @@ void limit_cache(void *arg, void * /*unused*/)
         t->cache->Prune();
 }
 
-leveldb::Iterator *current_rows(table *t, bool fills_cache)
+leveldb::Iterator *new_iterator(table *t, const leveldb::ReadOptions &options)
 {
-    leveldb::ReadOptions o;
-    o.fill_cache = fills_cache;
-    leveldb::Iterator *rows = t->db->NewIterator(o);
+    leveldb::Iterator *rows = t->db->NewIterator(options);
     rows->RegisterCleanup(limit_cache, t, nullptr);
     return rows;
 }
 
-engine_level_view *view_of(const void *snap)
-{
-    return static_cast<engine_level_view *>(const_cast<void *>(snap));
-}
+/* It has one of the two. */
+struct moment {
+    std::unique_ptr<engine_level_view> view;
+    const leveldb::Snapshot *snapshot;
+};
 
-const void *level_snap(struct engine_table *t)
+/* A view would keep each table that LevelDB rewrites during a backup, and so could double the files. */
+const void *level_snap(struct engine_table *t, bool is_long)
 {
-    auto *view = new engine_level_view(current_rows(of(t), /*fills_cache=*/true));
-    of(t)->compactor->view_begins(view);
-    return view;
+    if (is_long)
+        return new moment{nullptr, of(t)->compactor->take_snapshot()};
+    return new moment{std::make_unique<engine_level_view>(new_iterator(of(t), {})), nullptr};
 }
 
 void level_release(struct engine_table *t, const void *snap)
 {
-    of(t)->compactor->view_ends(snap);
-    delete view_of(snap);
+    const auto *m = static_cast<const moment *>(snap);
+    if (m->snapshot != nullptr)
+        of(t)->compactor->end_snapshot(m->snapshot);
+    delete m;
+}
+
+engine_level_cursor *new_cursor(table *t, const moment *m)
+{
+    if (m != nullptr && m->view != nullptr)
+        return new engine_level_cursor(m->view.get());
+
+    leveldb::ReadOptions o;
+    if (m == nullptr) {
+        o.fill_cache = false; /* the measurement of a range reads each row once */
+        return new engine_level_cursor(new_iterator(t, o), {});
+    }
+
+    o.snapshot = m->snapshot;
+    leveldb::Iterator *rows = new_iterator(t, o);
+    return new engine_level_cursor(rows, t->compactor->snapshots().deleted_keys(m->snapshot));
 }
 
 engine_level_cursor *cursor_of(struct engine_cursor *c)
@@ -125,11 +143,9 @@ engine_level_cursor *cursor_of(struct engine_cursor *c)
     return reinterpret_cast<engine_level_cursor *>(c);
 }
 
-/* The measurement of a range has no view, and reads each row once. */
 struct engine_cursor *level_cursor(struct engine_table *t, const void *snap)
 {
-    auto *c = snap != nullptr ? new engine_level_cursor(view_of(snap))
-                              : new engine_level_cursor(current_rows(of(t), /*fills_cache=*/false));
+    engine_level_cursor *c = new_cursor(of(t), static_cast<const moment *>(snap));
     return reinterpret_cast<struct engine_cursor *>(c);
 }
 
@@ -178,33 +194,13 @@ const struct engine_table_ops level_ops = {
     level_step,  level_cursor_free, level_cut, level_close, level_size,    nullptr,
 };
 
-/* Releases up to 0.3.0 have used snapshots, so one of their tables may end with a deletion whose row
- * begins the next table (level_view.hh). A second deletion will overlap both. */
-Status repeat_deletions(table *t, const std::string &dir)
-{
-    leveldb::WriteBatch deletions;
-    bool has_deletion = false;
-    std::string value;
-    for (const std::string &key : engine_level_keys_in_two_tables(t->env, dir)) {
-        if (!t->db->Get(leveldb::ReadOptions(), key, &value).IsNotFound())
-            continue;
-        deletions.Delete(key);
-        has_deletion = true;
-    }
-
-    leveldb::WriteOptions synced;
-    synced.sync = true;
-    return has_deletion ? t->db->Write(synced, &deletions) : Status::OK();
-}
-
 Status open_database(table *t, const leveldb::Options &options, const std::string &dir)
 {
-    /* LevelDB may begin a compaction at once, which could lose one of those deletions. */
-    std::unique_lock<std::mutex> pause = t->env->pause_jobs();
+    engine_level_pause pause(t->env); /* LevelDB may want to merge at once */
     Status s = t->env->prepare(dir);
     if (s.ok())
         s = leveldb::DB::Open(options, dir, &t->db);
-    return s.ok() ? repeat_deletions(t, dir) : s;
+    return s.ok() ? engine_level_repeat_deletions(t->db, t->env, dir) : s;
 }
 
 } // namespace

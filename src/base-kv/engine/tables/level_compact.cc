@@ -38,7 +38,8 @@ constexpr usec_t EARLY_LAG = 50 * USEC_MSEC, LATE_LAG = 500 * USEC_MSEC;
 engine_level_compactor::engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache,
                                                engine_level_env *env, std::string dir,
                                                std::chrono::microseconds calm)
-    : db_(db), cache_(cache), env_(env), dir_(std::move(dir)), calm_(calm)
+    : db_(db), cache_(cache), env_(env), dir_(std::move(dir)), calm_(calm),
+      snapshots_(db, env, dir_)
 {
     std::random_device device;
     for (int i = 0; i < 16; i++)
@@ -61,6 +62,7 @@ engine_level_compactor::~engine_level_compactor()
     }
     if (thread_.joinable())
         thread_.join();
+    snapshots_.release_ended(&write_mutex_);
 }
 
 long engine_level_compactor::file_count(int level) const
@@ -188,10 +190,9 @@ void engine_level_compactor::wrote(const written &write)
     cond_.wait(hold, may_write);
 }
 
-void engine_level_compactor::view_begins(const void *view)
+const leveldb::Snapshot *engine_level_compactor::take_snapshot()
 {
-    std::lock_guard<std::mutex> hold(mutex_);
-    views_[view] = write_;
+    return snapshots_.take(write_);
 }
 
 /* -- Any thread */
@@ -206,10 +207,11 @@ leveldb::Status engine_level_compactor::write(leveldb::WriteBatch *batch, bool i
     return db_->Write(options, batch);
 }
 
-void engine_level_compactor::view_ends(const void *view)
+void engine_level_compactor::end_snapshot(const leveldb::Snapshot *snapshot)
 {
+    snapshots_.end(snapshot);
     std::lock_guard<std::mutex> hold(mutex_);
-    views_.erase(view);
+    wake();
 }
 
 /* -- The thread that compacts */
@@ -227,11 +229,31 @@ bool engine_level_compactor::has_many_long_keys() const
     return long_key_bytes_ >= LONG_KEY_BYTES_MAX;
 }
 
+/* Waits for at most a calm period, and returns the condition. A snapshot does not wait for its end. */
+bool engine_level_compactor::wait_calm(std::unique_lock<std::mutex> &hold,
+                                       const std::function<bool()> &condition)
+{
+    auto end = std::chrono::steady_clock::now() + calm_;
+    while (cond_.wait_until(hold, end, [&] { return condition() || snapshots_.has_ended(); })) {
+        if (condition())
+            return true;
+        release_snapshots(hold);
+    }
+    return false;
+}
+
+void engine_level_compactor::release_snapshots(std::unique_lock<std::mutex> &hold)
+{
+    hold.unlock();
+    snapshots_.release_ended(&write_mutex_);
+    hold.lock();
+}
+
 /* These two return false when the thread must end. */
 bool engine_level_compactor::sleep()
 {
     std::unique_lock<std::mutex> hold(mutex_);
-    cond_.wait_for(hold, calm_, [this] { return is_stopping_ || has_many_long_keys(); });
+    wait_calm(hold, [this] { return is_stopping_ || has_many_long_keys(); });
     return !is_stopping_;
 }
 
@@ -239,12 +261,12 @@ bool engine_level_compactor::wait_until_due()
 {
     std::unique_lock<std::mutex> hold(mutex_);
     auto has_work = [this] { return is_stopping_ || new_bytes_ >= NEW_BYTES_MIN; };
+    auto needs_flush = [this] { return has_unused_files_ || written_bytes_ >= NEW_BYTES_MIN; };
     while (!has_work()) {
-        cond_.wait(hold, [&] {
-            return has_work() || has_unused_files_ || written_bytes_ >= NEW_BYTES_MIN;
-        });
+        cond_.wait(hold, [&] { return has_work() || needs_flush() || snapshots_.has_ended(); });
+        release_snapshots(hold);
         uint64_t calm_max = written_bytes_ + CALM_BYTES_MAX;
-        if (cond_.wait_for(hold, calm_, has_work) || written_bytes_ > calm_max)
+        if (!needs_flush() || wait_calm(hold, has_work) || written_bytes_ > calm_max)
             continue;
         has_unused_files_ = false;
         hold.unlock();
@@ -254,7 +276,7 @@ bool engine_level_compactor::wait_until_due()
     uint64_t before = 0;
     for (unsigned i = 0; i < BUSY_PERIODS_MAX && new_bytes_ > before; i++) {
         before = new_bytes_;
-        cond_.wait_for(hold, calm_, [this] {
+        wait_calm(hold, [this] {
             return is_stopping_ || new_bytes_ >= NEW_BYTES_MAX || has_many_long_keys();
         });
     }
@@ -267,18 +289,16 @@ void engine_level_compactor::run()
     while (wait_until_due()) {
         compact(take_samples());
         cache_->Prune();
-        if (!sleep() || env_->is_damaged())
+        if (!sleep())
             return;
     }
 }
 
-/* Returns the samples that no view holds back (C2), between the two ends of the database. */
+/* Returns the samples that no snapshot holds back (C2), between the two ends of the database. */
 std::vector<engine_level_compactor::sample> engine_level_compactor::take_samples()
 {
     std::lock_guard<std::mutex> hold(mutex_);
-    uint64_t seen_by_all = UINT64_MAX;
-    for (const auto &view : views_)
-        seen_by_all = std::min(seen_by_all, view.second);
+    uint64_t seen_by_all = snapshots_.oldest_write();
     std::vector<sample> taken{{"", 0, 0}};
     new_bytes_ = 0;
     long_key_bytes_ = 0;
@@ -313,6 +333,7 @@ void engine_level_compactor::compact(const std::vector<sample> &samples)
         }
         if (last > first)
             compact_step(first, last);
+        snapshots_.release_ended(&write_mutex_);
         first = std::max(last, first + 1);
     }
 }
@@ -324,7 +345,7 @@ void engine_level_compactor::limit_writer(uint64_t put_bytes_max)
     cond_.notify_all();
 }
 
-/* LevelDB may have put a write buffer with a row and its deletion at the lowest level. It rewrites a file
+/* During a backup, LevelDB may have moved a row and its deletion to the lowest level. It rewrites a file
  * there only for a key from above, so an unused key is deleted beside each sample. */
 void engine_level_compactor::compact_step(const sample *first, const sample *last)
 {

@@ -6,7 +6,8 @@
  * between neighbouring samples.
  *
  * C1 A sample is a row in the write that caused it, so a restart does not lose it.
- * C2 A sample waits for the end of older views. They keep their files, so a compaction would only take space.
+ * C2 A sample waits for the end of older snapshots, as a compaction keeps the rows that they see. This thread
+ * releases them, as nobody else may wait for that.
  * C3 Keys are compacted when an eighth of their bytes is dead, so the cost stays in proportion.
  * C4 One step merges few files: it needs little free space, and the destructor waits for one step.
  * C5 A fast writer waits for the end of a step. LevelDB would otherwise merge new files without end,
@@ -32,6 +33,7 @@
 #include <leveldb/write_batch.h>
 
 #include "engine/tables/level_env.hh"
+#include "engine/tables/level_snapshots.hh"
 
 extern "C" {
 #include "base/rng.h"
@@ -57,11 +59,16 @@ class engine_level_compactor final
      * and `wrote` after the write; it may wait (C5). */
     void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch, bool has_small_rows);
     void wrote(const written &write);
-    void view_begins(const void *view);
+    const leveldb::Snapshot *take_snapshot();
 
     /* Any thread may call. All writes pass here; an empty pointer starts a new write buffer. */
     leveldb::Status write(leveldb::WriteBatch *batch, bool is_synced = false);
-    void view_ends(const void *view);
+    void end_snapshot(const leveldb::Snapshot *snapshot);
+
+    const engine_level_snapshots &snapshots() const
+    {
+        return snapshots_;
+    }
 
   private:
     struct sample {
@@ -79,6 +86,8 @@ class engine_level_compactor final
     void run();
     void flush();
     bool has_many_long_keys() const;
+    bool wait_calm(std::unique_lock<std::mutex> &hold, const std::function<bool()> &condition);
+    void release_snapshots(std::unique_lock<std::mutex> &hold);
     bool sleep();
     bool wait_until_due();
     std::vector<sample> take_samples();
@@ -92,6 +101,7 @@ class engine_level_compactor final
     engine_level_env *const env_;
     const std::string dir_;
     const std::chrono::microseconds calm_;
+    engine_level_snapshots snapshots_;
     std::string unused_suffix_; /* no key ends with it */
 
     /* of the thread that writes */
@@ -106,7 +116,6 @@ class engine_level_compactor final
 
     std::mutex mutex_, lag_mutex_, write_mutex_;
     std::map<std::string, sample> samples_;
-    std::map<const void *, uint64_t> views_; /* with the last write that each sees */
     uint64_t new_bytes_ = 0;                 /* of the samples that no compaction has considered */
     uint64_t long_key_bytes_ = 0; /* written since the last compaction began */
     std::atomic<uint64_t> written_bytes_{0}; /* since the last flush */

@@ -509,7 +509,7 @@ void engine_level_env::Schedule(void (*function)(void *), void *arg)
     if (!thread_.joinable())
         thread_ = std::thread(&engine_level_env::run, this);
     jobs_.emplace_back(function, arg);
-    cond_.notify_one();
+    cond_.notify_all();
 }
 
 void engine_level_env::run()
@@ -517,23 +517,37 @@ void engine_level_env::run()
     pthread_setname_np(pthread_self(), "compaction");
     std::unique_lock<std::mutex> hold(mutex_);
     for (;;) {
-        cond_.wait(hold, [this] { return is_stopping_ || !jobs_.empty(); });
+        cond_.wait(hold, [this] { return is_stopping_ || (!jobs_.empty() && !is_paused_); });
         if (jobs_.empty())
             return;
         auto job = jobs_.front();
         jobs_.pop_front();
+        has_running_job_ = true;
         hold.unlock();
-        {
-            std::lock_guard<std::mutex> hold_job(job_mutex_);
-            job.first(job.second);
-        }
+        job.first(job.second);
         {
             std::lock_guard<std::mutex> hold_function(after_job_mutex_);
             if (after_job_)
                 after_job_();
         }
         hold.lock();
+        has_running_job_ = false;
+        cond_.notify_all();
     }
+}
+
+engine_level_pause::engine_level_pause(engine_level_env *env) : env_(env)
+{
+    std::unique_lock<std::mutex> hold(env_->mutex_);
+    env_->is_paused_ = true;
+    env_->cond_.wait(hold, [this] { return !env_->has_running_job_; });
+}
+
+engine_level_pause::~engine_level_pause()
+{
+    std::lock_guard<std::mutex> hold(env_->mutex_);
+    env_->is_paused_ = false;
+    env_->cond_.notify_all();
 }
 
 void engine_level_env::StartThread(void (*function)(void *), void *arg)

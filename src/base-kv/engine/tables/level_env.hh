@@ -79,12 +79,6 @@ class engine_level_env final : public leveldb::Env
     /* True if the operation with this result must be repeated. */
     bool waited_for_space(int error) const;
 
-    /* LevelDB begins no merge while the result lives. */
-    std::unique_lock<std::mutex> pause_jobs()
-    {
-        return std::unique_lock<std::mutex>(job_mutex_);
-    }
-
     /* Counts the tables in the directory, also those that only a reader still needs. */
     size_t table_count(const std::string &dir);
 
@@ -102,17 +96,32 @@ class engine_level_env final : public leveldb::Env
     std::atomic<uint64_t> manifest_bytes{0}; /* that are synced, and so are whole records */
 
   private:
+    friend class engine_level_pause;
+
     void run();
 
     std::atomic<int> error_{0};
     std::atomic<bool> is_damaged_{false};
     std::atomic<uint64_t> name_count_{0}, synced_name_count_{0}; /* of created files */
-    std::mutex mutex_, job_mutex_, after_job_mutex_;
+    std::mutex mutex_, after_job_mutex_;
     std::function<void()> after_job_;
     std::condition_variable cond_;
     std::deque<std::pair<void (*)(void *), void *>> jobs_;
-    bool is_stopping_ = false;
+    bool is_stopping_ = false, is_paused_ = false, has_running_job_ = false;
     std::thread thread_;
+};
+
+/* Waits for the end of the running merge. LevelDB begins no other one while this object lives. */
+class engine_level_pause final
+{
+  public:
+    explicit engine_level_pause(engine_level_env *env);
+    ~engine_level_pause();
+    engine_level_pause(const engine_level_pause &) = delete;
+    engine_level_pause &operator=(const engine_level_pause &) = delete;
+
+  private:
+    engine_level_env *const env_;
 };
 
 leveldb::Status engine_level_status(const std::string &what, int error);

@@ -2,11 +2,19 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "engine/tables/level_view.hh"
 
-/* An iterator skips a damaged block and stays valid. Only its status tells. */
-int engine_level_cursor::arrive(struct engine_row *out)
+int engine_level_cursor::arrive(bool is_back, struct engine_row *out)
 {
-    const leveldb::Iterator *rows = view_->rows_.get();
+    leveldb::Iterator *rows = view_->rows_.get();
     view_->moved_by_ = this;
+    while (rows->Valid() &&
+           skipped_.count(std::string_view(rows->key().data(), rows->key().size())) > 0) {
+        if (is_back)
+            rows->Prev();
+        else
+            rows->Next();
+    }
+
+    /* An iterator skips a damaged block and stays valid. Only its status tells. */
     result_ = engine_level_error(rows->status());
     if (result_ == 0 && !rows->Valid())
         result_ = ENGINE_STATE_E_NONE;
@@ -33,7 +41,7 @@ int engine_level_cursor::seek(struct str key, bool is_before, struct engine_row 
         rows->SeekToLast();
     else if (key.n == 0)
         rows->SeekToFirst();
-    return arrive(out);
+    return arrive(is_before, out);
 }
 
 int engine_level_cursor::step(bool is_back, struct engine_row *out)
@@ -48,7 +56,7 @@ int engine_level_cursor::step(bool is_back, struct engine_row *out)
          * gone bad meanwhile, and the iterator is then on the next row already. */
         rows->Seek(key_);
         if (!is_back && (!rows->Valid() || rows->key() != key_))
-            return arrive(out);
+            return arrive(is_back, out);
     }
 
     if (!is_back)
@@ -57,5 +65,5 @@ int engine_level_cursor::step(bool is_back, struct engine_row *out)
         rows->Prev();
     else
         rows->SeekToLast();
-    return arrive(out);
+    return arrive(is_back, out);
 }

@@ -1,19 +1,20 @@
 /* The rows of LevelDB at one moment, and cursors on them.
  * SPDX-License-Identifier: Apache-2.0
  *
- * A view is an iterator, which keeps the files and the write buffers of its moment. It must not be a
- * snapshot of LevelDB. For a snapshot, a compaction keeps a row beside its deletion, and may end a table
- * between the two. LevelDB 1.23 can later merge the first table alone. It then drops the deletion, and
- * the row in the second table is back. */
+ * A view is an iterator, which keeps the files and the write buffers of its moment. Unlike a snapshot
+ * (level_snapshots.hh), it leaves no trace in the tables and ends at no cost. */
 #pragma once
 
 #include <memory>
 #include <mutex>
+#include <set>
 #include <string>
 
 #include <leveldb/iterator.h>
 
 #include "engine/tables/level_env.hh"
+
+using engine_level_keys = std::set<std::string, std::less<>>;
 
 class engine_level_cursor;
 
@@ -41,9 +42,10 @@ class engine_level_cursor final
     {
     }
 
-    /* A cursor with a view of its own. */
-    explicit engine_level_cursor(leveldb::Iterator *rows)
-        : own_view_(std::make_unique<engine_level_view>(rows)), view_(own_view_.get())
+    /* A cursor with a view of its own. It passes the rows with these keys. */
+    engine_level_cursor(leveldb::Iterator *rows, engine_level_keys skipped)
+        : own_view_(std::make_unique<engine_level_view>(rows)), view_(own_view_.get()),
+          skipped_(std::move(skipped))
     {
     }
 
@@ -51,10 +53,11 @@ class engine_level_cursor final
     int step(bool is_back, struct engine_row *out);
 
   private:
-    int arrive(struct engine_row *out);
+    int arrive(bool is_back, struct engine_row *out);
 
     const std::unique_ptr<engine_level_view> own_view_;
     engine_level_view *const view_;
+    const engine_level_keys skipped_;
     int result_ = ENGINE_STATE_E_NONE; /* of the last move */
     std::string key_, value_;
 };

@@ -241,8 +241,9 @@ static int table_get(struct engine_table *t, struct str key, struct buf *out)
     return v != NULL ? 0 : ENGINE_STATE_E_NONE;
 }
 
-static const void *table_snap(struct engine_table *t)
+static const void *table_snap(struct engine_table *t, bool is_long)
 {
+    (void)is_long;
     struct engine_mem *m = ((struct table *)t)->mem;
     struct snap *s = mem_new(sizeof *s);
     pthread_mutex_lock(&m->mutex);

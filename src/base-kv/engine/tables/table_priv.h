@@ -45,7 +45,7 @@ struct engine_table_ops {
     /* Gives the row `to` the value of `from` without writing that value again. Returns 0, -errno, or
      * ENGINE_STATE_E_NONE if the value is in no value file. May be NULL. */
     int (*link)(struct engine_table *t, struct str from, struct str to);
-    const void *(*snap)(struct engine_table *t);
+    const void *(*snap)(struct engine_table *t, bool is_long); /* as engine_state_long_view */
     void (*release)(struct engine_table *t, const void *snap);
     struct engine_cursor *(*cursor)(struct engine_table *t, const void *snap);
     /* Moves to the first row at or after key, or with is_before to the last row before key (an

@@ -104,13 +104,13 @@ static int table_link(struct engine_table *table, struct str from, struct str to
 }
 
 /* A long backup must not keep the files that come and go meanwhile. */
-static const void *table_snap(struct engine_table *table)
+static const void *table_snap(struct engine_table *table, bool is_long)
 {
     struct value_table *t = value_table_of(table);
     struct value_pin *pin = mem_new(sizeof *pin);
     engine_value_pin_add(t, pin, NULL);
     pthread_mutex_lock(&t->write_mutex);
-    pin->snap = t->index->ops->snap(t->index);
+    pin->snap = t->index->ops->snap(t->index, is_long);
     pthread_mutex_unlock(&t->write_mutex);
     pthread_mutex_lock(&t->mutex);
     pin->last_file = t->file_count > 0 ? t->file[t->file_count - 1].number : 0;

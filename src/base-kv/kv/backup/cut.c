@@ -99,6 +99,7 @@ static void create_cut(struct kv_replica *r, uint64_t id)
     c->home = r->home;
     c->spans = kv_spans_all(&r->spaces, &r->range.bounds);
     c->view.loop = r->loop;
+    c->view.is_long = true;
     c->view.done = c->view.drop = on_view;
     net_timer_init(&c->expiry_timer, on_cut_expired, r);
     r->backup.cut = c;

@@ -485,6 +485,7 @@ static void sender_add(struct kv_replica *r, uint64_t peer, bool is_refill)
     s->peer = peer;
     s->is_refill = is_refill;
     s->view.loop = r->loop;
+    s->view.is_long = true;
     s->view.before_submit = record_view_state;
     s->view.done = on_view;
     s->view.drop = on_view_dropped;

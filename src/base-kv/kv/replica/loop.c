@@ -54,7 +54,10 @@ static void job_begin(struct kv_store *s, struct kv_state_job *job)
 void kv_state_view(struct kv_store *s, struct kv_state_job *job)
 {
     job_begin(s, job);
-    engine_state_view(s->state, job, /*tag=*/0);
+    if (job->is_long)
+        engine_state_long_view(s->state, job, /*tag=*/0);
+    else
+        engine_state_view(s->state, job, /*tag=*/0);
 }
 
 void kv_state_sync(struct kv_store *s, struct kv_state_job *job)

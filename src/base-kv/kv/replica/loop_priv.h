@@ -135,6 +135,7 @@ struct kv_state_job {
     /* Optional, for kv_state_submit_after_flush: called right before the job is submitted. */
     void (*before_submit)(struct kv_state_job *job);
     bool is_sync; /* wait until the rows are synced to the disk; no view */
+    bool is_long; /* engine_state_long_view */
     struct kv_state_job *next;
 };
 

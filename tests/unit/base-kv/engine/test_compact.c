@@ -98,14 +98,26 @@ static void teardown(void)
     engine_fs_mem_free(disk);
 }
 
+static struct engine_view *await_view(void)
+{
+    while (view == NULL)
+        usleep(1000);
+    return view;
+}
+
 /* Returns a view, so all earlier batches are written. */
 static struct engine_view *take_view(void)
 {
     view = NULL;
     engine_state_view(state, state, 0);
-    while (view == NULL)
-        usleep(1000);
-    return view;
+    return await_view();
+}
+
+static struct engine_view *take_long_view(void)
+{
+    view = NULL;
+    engine_state_long_view(state, state, 0);
+    return await_view();
 }
 
 static void put_rows(uint64_t space)
@@ -202,7 +214,7 @@ END_TEST
 START_TEST(a_view_only_delays_the_compaction)
 {
     put_rows(1);
-    struct engine_view *backup = take_view();
+    struct engine_view *backup = take_long_view();
     delete_rows(1);
     put_rows(3);
     delete_rows(3);
@@ -212,13 +224,29 @@ START_TEST(a_view_only_delays_the_compaction)
 }
 END_TEST
 
+/* The rows were deleted before it began, so it has no use for the tables that their compaction replaces. */
+START_TEST(a_backup_keeps_no_tables)
+{
+    const uint64_t live_bytes = (uint64_t)ROWS * ROW_BYTES;
+    restart(3600 * USEC_SEC);
+    put_rows(1);
+    put_rows(3);
+    delete_rows(3);
+    restart(10 * CALM);
+
+    struct engine_view *backup = take_long_view();
+    wait_until_used(live_bytes + REST_MAX);
+    engine_view_free(state, backup);
+}
+END_TEST
+
 /* The scan begins after the deletion, so its view holds no row back. Its cursor holds the files. */
 START_TEST(the_end_of_a_long_scan_frees_the_files)
 {
     restart(10 * CALM);
     put_rows(1);
     delete_rows(1);
-    struct engine_view *backup = take_view();
+    struct engine_view *backup = take_long_view();
     struct engine_iter *scan = engine_iter_new(state, backup, 2, STR(""), STR(""));
     while (engine_state_file_bytes(state, 1, STR(""), STR("")) > USED_MAX)
         usleep(1000);
@@ -367,6 +395,8 @@ static TCase *all_tests(const char *name, void (*set_up)(void))
     tcase_add_test(t, deleted_long_keys_do_not_wait_for_calm);
     tcase_add_test(t, a_restart_does_not_forget_deleted_rows);
     tcase_add_test(t, a_view_only_delays_the_compaction);
+    if (set_up == setup)
+        tcase_add_test(t, a_backup_keeps_no_tables);
     tcase_add_test(t, the_end_of_a_long_scan_frees_the_files);
     tcase_add_test(t, a_steady_writer_does_not_keep_deletions_from_the_compaction);
     tcase_add_test(t, a_small_part_of_the_rows_frees_its_space);

@@ -1,4 +1,4 @@
-/* A deleted row stays deleted, although LevelDB 1.23 can lose a deletion (tables/level_view.hh).
+/* A deleted row stays deleted, although LevelDB 1.23 can lose a deletion (tables/level_snapshots.hh).
  * SPDX-License-Identifier: Apache-2.0 */
 #include <endian.h>
 #include <ftw.h>
@@ -17,8 +17,8 @@
 #define VALUE_BYTES 2500
 #define ROWS 1500
 
-/* More than the 10 MiB after which LevelDB merges level 1 with level 2. */
-#define FILLER_PARTS 30
+/* So many that LevelDB merges each table of level 1 with level 2. */
+#define FILLER_PARTS 24
 #define PART_ROWS 400
 
 #define SPACE 1
@@ -70,10 +70,16 @@ static void teardown(void)
     nftw(dir, remove_entry, 2, FTW_DEPTH);
 }
 
-static struct engine_view *take_view(void)
+enum view_kind { SHORT_VIEW, LONG_VIEW };
+
+static struct engine_view *take_view(enum view_kind kind)
 {
     view = NULL;
-    engine_state_view(state, state, 0);
+    if (kind == LONG_VIEW)
+        engine_state_long_view(state, state, 0);
+    else
+        engine_state_view(state, state, 0);
+
     while (view == NULL)
         usleep(1000);
     return view;
@@ -101,16 +107,17 @@ static void put_row(struct engine_batch *b, uint64_t space, struct row row)
 }
 
 /* Returns a view with the rows. */
-static struct engine_view *put_rows(uint32_t count)
+static struct engine_view *put_rows(uint32_t count, enum view_kind kind)
 {
     struct engine_batch *b = engine_batch_new();
     for (uint32_t i = 0; i < count; i++)
         put_row(b, SPACE, row_of(i, 0));
     engine_state_write(state, b, NULL, 0);
-    return take_view();
+    return take_view(kind);
 }
 
-/* Each part fills a write buffer, and so gets a table of its own. */
+/* Each part fills a write buffer, and so gets a table of its own. Without the pauses, LevelDB would fall
+ * behind and choose other merges, and the tests would pass with the fault too. */
 static void put_fillers(uint64_t space)
 {
     for (uint32_t part = 0; part < FILLER_PARTS; part++) {
@@ -118,7 +125,8 @@ static void put_fillers(uint64_t space)
         for (uint32_t i = 1; i <= PART_ROWS; i++)
             put_row(b, space, row_of(0, part * PART_ROWS + i));
         engine_state_write(state, b, NULL, 0);
-        engine_view_free(state, take_view());
+        engine_view_free(state, take_view(SHORT_VIEW));
+        usleep(30000);
     }
 }
 
@@ -141,22 +149,32 @@ static size_t row_count(const struct engine_view *of)
     return count;
 }
 
-/* The first fillers push the deletions down during the backup. The later ones overlap only the first table. */
-START_TEST(a_row_that_was_deleted_during_a_backup_does_not_return)
+/* The fillers push the deletions down to the rows while the returned view is open. */
+static struct engine_view *delete_during_view(enum view_kind kind)
 {
-    open_state();
-    struct engine_view *backup = put_rows(ROWS);
-
+    struct engine_view *first = put_rows(ROWS, kind);
     struct engine_batch *b = engine_batch_new();
     for (uint32_t i = 0; i < ROWS; i++)
         engine_batch_del(b, SPACE, str_view(row_of(i, 0).key, KEY_BYTES));
     engine_state_write(state, b, NULL, 0);
+
     put_fillers(OTHER_SPACE);
-    ck_assert_uint_eq(row_count(backup), ROWS - 1);
-    engine_view_free(state, backup);
+    ck_assert_uint_eq(row_count(first), ROWS - 1);
+    return first;
+}
+
+/* The later fillers overlap only the first table. A second backup sees only the first deletions. */
+START_TEST(a_row_that_was_deleted_during_a_view_does_not_return)
+{
+    open_state();
+    struct engine_view *first = delete_during_view((enum view_kind)_i);
+    struct engine_view *second = take_view(LONG_VIEW);
+    engine_view_free(state, first);
 
     put_fillers(SPACE);
     ck_assert_uint_eq(row_count(NULL), 0);
+    ck_assert_uint_eq(row_count(second), 0);
+    engine_view_free(state, second);
 }
 END_TEST
 
@@ -180,7 +198,7 @@ static void write_as_old_release(leveldb_t *db, bool is_deletion)
     leveldb_writeoptions_destroy(options);
 }
 
-/* The views of 0.3.0 were snapshots of LevelDB. */
+/* A crash during a backup leaves the same tables. */
 START_TEST(a_row_that_an_old_release_has_deleted_does_not_return)
 {
     char *error = NULL;
@@ -208,7 +226,7 @@ END_TEST
 START_TEST(two_readers_of_one_view_keep_their_places)
 {
     open_state();
-    struct engine_view *backup = put_rows(10);
+    struct engine_view *backup = put_rows(10, SHORT_VIEW);
     struct engine_iter *it = engine_iter_new(state, backup, SPACE, STR(""), STR(""));
 
     struct str key, value;
@@ -232,7 +250,8 @@ Suite *suite_deleted(void)
     TCase *t = tcase_create("deletions");
     tcase_set_timeout(t, 120);
     tcase_add_checked_fixture(t, setup, teardown);
-    tcase_add_test(t, a_row_that_was_deleted_during_a_backup_does_not_return);
+    tcase_add_loop_test(t, a_row_that_was_deleted_during_a_view_does_not_return, SHORT_VIEW,
+                        LONG_VIEW + 1);
     tcase_add_test(t, a_row_that_an_old_release_has_deleted_does_not_return);
     tcase_add_test(t, two_readers_of_one_view_keep_their_places);
     suite_add_tcase(s, t);

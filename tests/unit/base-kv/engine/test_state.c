@@ -631,7 +631,7 @@ START_TEST(test_memory_state_frees_deleted_rows)
         ck_assert_int_eq(t->ops->write(t, &c, 1, false), 0);
     }
     ck_assert_uint_eq(engine_mem_count(mem), is_own ? 0 : 1000);
-    const void *view = t->ops->snap(t);
+    const void *view = t->ops->snap(t, /*is_long=*/false);
     ck_assert_int_eq(t->ops->write(t, NULL, 0, true), 0);
     ck_assert_uint_eq(engine_mem_count(mem), 0);
     t->ops->release(t, view);
