@@ -29,7 +29,7 @@ struct row {
     uint32_t value[VALUE_BYTES / 4];
 };
 
-static char dir[] = "/tmp/bilrost-deleted-XXXXXX";
+static char dir[64];
 static struct engine_state *state;
 static struct engine_view *_Atomic view;
 
@@ -55,6 +55,7 @@ static void open_state(void)
 
 static void setup(void)
 {
+    snprintf(dir, sizeof dir, "/tmp/bilrost-deleted-XXXXXX");
     ck_assert_ptr_nonnull(mkdtemp(dir));
 }
 
