@@ -119,21 +119,28 @@ void stores_ops_end_postponing(struct stores_client *c)
         op->resume(op);
 }
 
+static void on_late_requests(void *arg)
+{
+    stores_ops_stop(arg);
+}
+
 void stores_ops_init(struct stores_client *c)
 {
+    net_defer_init(&c->late_requests, on_late_requests, c);
     c->may_postpone = true;
     list_init(&c->retrying);
     list_init(&c->postponed);
     net_timer_init(&c->postponed_timer, on_postponed_timer, c);
 }
 
-/* Fails the operations that stores_op_retry_forever has scheduled, as the node is stopping. */
+/* Fails the operations that wait for a repetition or have come too late, as the node is stopping. */
 void stores_ops_stop(struct stores_client *c)
 {
     struct kv_reply empty_reply = {
         .outcome = OUTCOME_E_STOPPED, .bytes = STR(""), .range_end = STR("")};
     list_pop_each (op, &c->retrying, struct stores_op, retrying)
-        op->end(op, OUTCOME_E_UNAVAILABLE, &empty_reply);
+        op->end(op, OUTCOME_E_STOPPED, &empty_reply);
+    net_defer_del(&c->late_requests);
 }
 
 /* Advances a query that visits all ranges up to the key `to`. Returns false after the last one. */
@@ -152,6 +159,14 @@ void stores_op_send(struct stores_op *op)
     struct stores_client *c = op->client;
     struct stores *s = c->stores;
     list_del(&op->retrying);
+
+    /* The broker outlives kv by some turns. The caller may still use op, so it fails at the end of this one. */
+    if (unlikely(s->is_stopping)) {
+        list_push_back(&c->retrying, &op->retrying);
+        net_loop_defer(c->net, &c->late_requests);
+        return;
+    }
+
     if (op->deadline == 0) {
         /* One more microsecond per byte, as busy disks write at least 1 MB/s. */
         op->deadline = usec_add(net_loop_now(c->net), s->conf.timeout_usec + op->bytes.n);

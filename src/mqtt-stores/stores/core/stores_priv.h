@@ -57,6 +57,7 @@ struct stores_client {
     struct list retrying;    /* struct stores_op that are repeated without a deadline */
     struct list postponed;   /* struct stores_op that wait for a later turn */
     struct net_timer postponed_timer;
+    struct net_defer late_requests; /* fails those that come after the stop */
     bool may_postpone;
     struct list numbered_inserts; /* those in progress, oldest first (messages/insert.c) */
     uint64_t last_insert_number;

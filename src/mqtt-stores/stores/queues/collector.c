@@ -70,7 +70,7 @@ static void provision_end(void *arg, enum outcome outcome)
 {
     struct provision *p = arg;
     buf_deinit(&p->old);
-    if (outcome == OUTCOME_E_CONFLICT && !p->client->stores->is_stopping) {
+    if (outcome == OUTCOME_E_CONFLICT) {
         provision_begin(p);
         return;
     }

@@ -78,7 +78,7 @@ static void part_done(struct page *page)
         if (page->move[i].is_stored)
             stored[removal.count++] = page->move[i].position;
     page->result.count += removal.count;
-    if (removal.count > 0 && !page->client->stores->is_stopping)
+    if (removal.count > 0)
         stores_queue_remove(page->client, &removal, page_end, page);
     else
         page_end(page, OUTCOME_OK, 0);

@@ -45,7 +45,7 @@ static void page_end(struct page *page, bool is_done)
     if (!is_done || page->is_last)
         pause = PASS_PAUSE_USEC;
 
-    if (is_done && !c->stores->is_stopping) {
+    if (is_done) {
         audit->cursor.n = 0;
         buf_put_str(&audit->cursor, page->is_last ? STR("") : buf_str(&page->next));
     }
@@ -124,7 +124,7 @@ static void ask_next_range(struct page *page)
 static void on_verdicts(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct page *page = container_of(op, struct page, op);
-    if (outcome != OUTCOME_OK || op->client->stores->is_stopping || kv->bytes.n == 0 ||
+    if (outcome != OUTCOME_OK || kv->bytes.n == 0 ||
         kv->bytes.n > page->count - page->answered_count) {
         page_end(page, /*is_done=*/false);
         return;
@@ -164,7 +164,7 @@ static struct str suspects_read(struct page *page)
 static void on_rows(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct page *page = container_of(op, struct page, op);
-    if (outcome != OUTCOME_OK || op->client->stores->is_stopping) {
+    if (outcome != OUTCOME_OK) {
         page_end(page, /*is_done=*/false);
         return;
     }

@@ -58,7 +58,7 @@ static void read_routes(struct summary_op *request)
 static void on_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct summary_op *request = container_of(op, struct summary_op, op);
-    if (outcome == OUTCOME_E_INVALID && !op->client->stores->is_stopping) {
+    if (outcome == OUTCOME_E_INVALID) {
         read_routes(request);
         return;
     }

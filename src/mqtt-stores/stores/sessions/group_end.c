@@ -15,6 +15,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/sessions/group_end_priv.h"
 
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/group.h"
@@ -26,7 +27,7 @@
 #include "stores/routes/route_priv.h"
 #include "stores/routes/summary_priv.h"
 
-#define RUNNING_MAX 64u
+#define RUNNING_MAX capacity("checks of groups", 64, 1)
 
 struct waiting_check {
     struct list link;
@@ -43,7 +44,7 @@ struct check {
 
 static void schedule(struct stores_client *c)
 {
-    if (!list_empty(&c->group_checks.waiting) && !c->stores->is_stopping)
+    if (!list_empty(&c->group_checks.waiting))
         net_timer_set_by(c->net, &c->group_checks.timer, net_loop_now(c->net) + 1);
 }
 
@@ -86,7 +87,7 @@ static void on_member_state(struct stores_op *op, enum outcome outcome, const st
                      (state.outcome == INBOX_E_NONE ||
                       (state.outcome == INBOX_OK && state.incarnation != check->member->session));
 
-    if (!has_ended || op->client->stores->is_stopping) {
+    if (!has_ended) {
         check_end(check);
     } else if (op->read == KV_READ_STALE) {
         op->read = KV_READ_LINEAR;
@@ -124,7 +125,7 @@ static void on_ended(struct stores_op *op, enum outcome outcome, const struct kv
 /* A node that starts with damaged routes may have missed their salvage. */
 static bool may_lack_routes(const struct stores_client *c)
 {
-    return c->stores->is_stopping || net_loop_now(c->net) < c->stores->groups_kept_until ||
+    return net_loop_now(c->net) < c->stores->groups_kept_until ||
            kv_store_has_damage(c->stores->store[STORES_TABLE_DIST]);
 }
 
@@ -156,7 +157,7 @@ static void on_queue_state(struct stores_op *op, enum outcome outcome, const str
     struct inbox_state state;
     bool is_idle = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
                    state.outcome == INBOX_OK && state.member_count == 0;
-    if (!is_idle || op->client->stores->is_stopping) {
+    if (!is_idle) {
         check_end(check);
         return;
     }
@@ -200,7 +201,7 @@ static void on_timer(void *arg, usec_t now)
     /* A check that needs no request ends at once, and schedules the next round. */
     for (unsigned count = all->running_count; count < RUNNING_MAX; count++) {
         struct waiting_check *next = list_first(&all->waiting, struct waiting_check, link);
-        if (next == NULL || c->stores->is_stopping)
+        if (next == NULL)
             return;
 
         list_del(&next->link);

@@ -73,6 +73,20 @@ START_TEST(new_session_ignores_the_numbers_of_the_former_one)
 }
 END_TEST
 
+/* The broker outlives the tables by some turns, and a connection may commit in one of them. */
+START_TEST(request_after_the_stop_fails_without_the_tables)
+{
+    struct answer a, committed = {0};
+    struct stores_session session = attach(1, false, &a);
+    stores_stop(stores);
+
+    stores_commit(client[1], &session, &(struct stores_commit){0}, answer_done, &committed);
+    ck_assert(!committed.is_done);
+    wait_for(&committed);
+    ck_assert_int_eq(committed.outcome, OUTCOME_E_STOPPED);
+}
+END_TEST
+
 TCase *test_case_pushes(void)
 {
     TCase *t = tcase_create("pushes");
@@ -80,5 +94,6 @@ TCase *test_case_pushes(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, overtaken_push_of_qos_0_is_dropped);
     tcase_add_test(t, new_session_ignores_the_numbers_of_the_former_one);
+    tcase_add_test(t, request_after_the_stop_fails_without_the_tables);
     return t;
 }
