@@ -104,11 +104,12 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
     s->code[index] = code;
     subscribe_report(s, item, code);
 
-    if (s->is_unsubscribe && code == 0)
+    bool is_unsubscribed = s->is_unsubscribe && (code == 0 || item->is_unknown_to_inbox);
+    if (is_unsubscribed)
         broker_retained_cancel(c, item->text);
-    if (code == (s->is_unsubscribe ? 0 : CODEC_MQTT_RC_QUOTA_EXCEEDED))
+    if (is_unsubscribed || (!s->is_unsubscribe && code == CODEC_MQTT_RC_QUOTA_EXCEEDED))
         broker_access_filter_end(c, item->text);
-    if (item->is_queue && (s->is_unsubscribe ? code == 0 : code > 2))
+    if (item->is_queue && (is_unsubscribed || (!s->is_unsubscribe && code > 2)))
         broker_member_unsubscribe(c, item->text, NULL, NULL);
     if (item->pending)
         broker_pending_end(c->loop, item->pending);
@@ -415,6 +416,9 @@ static void stored_unsubscribe_done(void *arg, enum outcome outcome)
     struct filter_item *item = arg;
     if (outcome == OUTCOME_OK)
         stored_sub_gauge_update(item->request->conn, false);
+
+    /* After a failed link, the inbox runs the command again, and then finds no such subscription. */
+    item->is_unknown_to_inbox = outcome == OUTCOME_E_NO_SUB;
     subscribe_filter_stored(item, result_set(item, broker_result_of(outcome)));
 }
 

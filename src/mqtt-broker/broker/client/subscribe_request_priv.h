@@ -20,6 +20,7 @@ struct filter_item {
     bool needs_acl_check;
     bool is_new;
     bool is_admitted, is_started;
+    bool is_unknown_to_inbox;  /* of an UNSUBSCRIBE */
     enum broker_result result; /* of the stores or the access service */
     bool no_local, is_as_published;
     uint8_t code;                   /* while the queue of a shared subscription is asked */
