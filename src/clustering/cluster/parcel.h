@@ -9,9 +9,11 @@
  * Threads: the loop of the link. */
 #pragma once
 
+#include "base/capacity.h"
 #include "cluster/link.h"
 
-#define CLUSTER_PARCEL_BYTES_MIN ((size_t)512 << 10) /* 0.2 s on a line of 20 Mbit/s */
+/* It takes 0.2 s on a line of 20 Mbit/s. */
+#define CLUSTER_PARCEL_BYTES_MIN capacity("least parcel", 512 << 10, 2048)
 
 struct cluster_parcel;
 

@@ -1,4 +1,5 @@
-/* The sizes of internal tables, pages and batches.  SPDX-License-Identifier: Apache-2.0 */
+/* The sizes of internal tables, pages and batches, and the pauses between checks.
+ * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
 #include <stddef.h>

@@ -6,6 +6,7 @@
  * 4. The state does not depend on which nodes are dead, as that is the view of one node. */
 #include "dist/dist.h"
 
+#include "base/capacity.h"
 #include "base/crc.h"
 #include "base/hash.h"
 #include "base/mem.h"
@@ -41,9 +42,10 @@ enum { /* field tags of all record kinds */
 
 /* filters per step; small, so that a reply has hardly more than route_max routes */
 #define COLLECT_STEP 256
-#define COLLECT_FILTERS 16384     /* filters visited by one query, which takes some milliseconds */
-#define COMMAND_BYTES_USUAL 128   /* with one route; growing to it would take a second allocation */
-#define MATCH_RECEIVERS_MAX 2048u /* of one filter in a reply */
+#define COLLECT_FILTERS 16384   /* filters visited by one query, which takes some milliseconds */
+#define COMMAND_BYTES_USUAL 128 /* with one route; growing to it would take a second allocation */
+/* A reply lists so many receivers of one filter. */
+#define MATCH_RECEIVERS_MAX capacity("receivers of a match", 2048, 1)
 #define MATCH_MEMBERS_MAX 200u
 #define ROWS_BYTES_MAX (256u << 10)
 #define STATE_SEED 0x64697374 /* fixed, as state hashes of different processes are compared */

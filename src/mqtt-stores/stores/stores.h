@@ -12,6 +12,7 @@
  * Views in replies are valid until the callback returns. */
 #pragma once
 
+#include "base/capacity.h"
 #include "base/log.h"
 #include "base/outcome.h"
 #include "base/usec.h"
@@ -434,7 +435,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                    const struct stores_origin *from, const struct stores_receiver *r, size_t count,
                    stores_inserted_cb *cb, void *arg);
 /* A message for more receivers is a broadcast: it proceeds in steps, at the pace of the stores. */
-#define STORES_STEP_RECEIVERS 2048u
+#define STORES_STEP_RECEIVERS capacity("step of a broadcast", 2048, 2)
 /* A longer client identifier makes each row of its session expensive (INBOX_CHEAP_CLIENT_LEN_MAX). */
 #define STORES_CHEAP_CLIENT_LEN_MAX 1024u
 /* The number of ordinary receivers that cost as much as these. Each command and each row has the name of

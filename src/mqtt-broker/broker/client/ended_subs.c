@@ -11,11 +11,13 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/client/ended_subs_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "broker/admit/limit_priv.h"
 #include "broker/client/subscribe_priv.h"
 
-#define STEP_SUBS 128u /* an ordinary client has fewer, and never waits for a later turn */
+/* An ordinary client has fewer, and never waits for a later turn. */
+#define STEP_SUBS capacity("step of ended subscriptions", 128, 1)
 #define ROOM_POLL_USEC (5 * USEC_MSEC)
 
 struct ended_conn {

@@ -7,6 +7,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/member_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/failed_job_priv.h"
@@ -28,9 +29,11 @@
 #define RETURN_WAIT_USEC USEC_SEC
 #define COMMAND_BYTES 256u /* of a command without its names */
 /* About a thousand commands. A replica may apply those of all loops of the cluster in one turn. */
-#define WINDOW_BYTES (256u << 10)
-#define OWN_WINDOW_BYTES (4u << 10)
-#define VERIFY_USEC (10 * USEC_SEC) /* the queue cannot tell a node that it takes for dead */
+#define WINDOW_BYTES capacity("commands of members", 256 << 10, 64)
+#define OWN_WINDOW_BYTES (WINDOW_BYTES / 64)
+
+/* The queue cannot tell a node that it takes for dead. */
+#define VERIFY_USEC capacity("pause between checks of members", 10 * USEC_SEC, 100 * USEC_MSEC)
 
 static bool member_eq(const void *item, const void *key)
 {

@@ -39,8 +39,9 @@
 /* retained messages in an inbox that the session has not got yet */
 #define STORED_MAX ((uint32_t)capacity("retained messages in an inbox", 1000, 4))
 #define RETRY_USEC (500 * USEC_MSEC)
-#define FIRST_PAGES_BYTES_MAX (256u << 10) /* of first_page_bytes, for one connection */
-#define MSG_OVERHEAD 256                   /* more than the inbox adds to the texts of a message */
+/* The limit of first_page_bytes, for one connection. */
+#define FIRST_PAGES_BYTES_MAX capacity("first pages of retained messages", 256 << 10, 1)
+#define MSG_OVERHEAD 256 /* more than the inbox adds to the texts of a message */
 
 /* The retained messages that one new subscription has still to get. */
 struct broker_retained {

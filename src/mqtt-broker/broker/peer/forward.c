@@ -47,19 +47,20 @@
 /* May wait for one node that does not answer: messages with a waiting publish, and others. */
 #define AWAITED_BYTES_MAX ((size_t)64 << 20)
 #define UNAWAITED_BYTES_MAX ((size_t)32 << 20)
-#define CALL_USEC_MAX (5 * USEC_SEC)      /* most failures are reported earlier by the connection */
-#define BACKLOG_BYTES ((size_t)512 << 10) /* without an answer: the node counts as behind */
+#define CALL_USEC_MAX (5 * USEC_SEC) /* most failures are reported earlier by the connection */
+/* With so much unanswered, a node counts as behind. */
+#define BACKLOG_BYTES capacity("backlog of a node", 512 << 10, 1024)
 #define ASK_USEC_MAX USEC_SEC
 #define RETRY_USEC (20 * USEC_MSEC)       /* delay before failed batches are sent again */
 #define WATCH_USEC (50 * USEC_MSEC)       /* interval of checks while a reply is late */
 #define DEAD_CHECK_USEC (200 * USEC_MSEC) /* interval of checks whether a dead process is back */
 /* A reply is requested after so many bytes, or so long after the first batch without one. */
-#define CONFIRM_BYTES ((size_t)256 << 10)
+#define CONFIRM_BYTES (BACKLOG_BYTES / 2)
 #define CONFIRM_USEC (500 * USEC_MSEC)
 /* A link is congested if a reply has lately taken so long, or a burst has left so many bytes. */
 #define LATE_REPLY_USEC (150 * USEC_MSEC)
 #define LATELY_USEC CALL_USEC_MAX
-#define BURST_BYTES ((size_t)2 << 20)
+#define BURST_BYTES (BACKLOG_BYTES * 4)
 #define BURST_USEC                                                                                 \
     USEC_SEC /* without a reply by then, the node hangs, and must not slow publishers */
 

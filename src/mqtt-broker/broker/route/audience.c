@@ -6,11 +6,13 @@
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "broker/route/target_priv.h"
 #include "dist/index.h"
 
-#define GUEST_DIVISOR 16u /* of the receivers of the largest filter */
+/* A filter of guests has at most this part of the receivers of the largest filter. */
+#define GUEST_DIVISOR capacity("size of a fleet", 16, 1)
 
 struct broker_audience_filter {
     uint64_t hash;

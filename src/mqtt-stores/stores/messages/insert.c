@@ -11,13 +11,14 @@
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
+#include "base/capacity.h"
 #include "codec/msg.h"
 #include "inbox/named.h"
 #include "stores/messages/insert_priv.h"
 #include "stores/core/stores_priv.h"
 
 /* For so many queues, one entry each takes more memory than a copy of a full set of exchanges. */
-#define SHARING_RECEIVERS_MIN 256u
+#define SHARING_RECEIVERS_MIN capacity("receivers that share a message", 256, 2)
 
 /* A group writes a lease for each message, and its member answers with a command that writes four rows. If a
  * message for ten thousand groups came in steps of the usual size, all readers would wait for these rows. */

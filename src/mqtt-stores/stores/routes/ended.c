@@ -7,11 +7,12 @@
  * A removal may come late: it has the time of the session's end, and spares a route that was added since. */
 #include "stores/routes/ended_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "stores/core/stores_priv.h"
 #include "stores/routes/route_priv.h"
 
-#define WINDOW_BYTES (512u << 10)
+#define WINDOW_BYTES capacity("removals of routes", 512 << 10, 1)
 #define WAITING_BYTES_MAX (16u << 20)
 
 struct ended_session {

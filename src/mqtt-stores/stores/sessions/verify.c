@@ -13,12 +13,14 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/sessions/verify_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "stores/sessions/live_priv.h"
 #include "stores/core/op_priv.h"
 #include "stores/core/stores_priv.h"
 
-#define QUERIES_MAX 64 /* limits the load when a million sessions are compared */
+/* Limits the load when a million sessions are compared. */
+#define QUERIES_MAX capacity("comparisons of sessions", 64, 1)
 #define ROUND_SEC 30   /* duration of a round over all sessions, if there are few */
 #define ROUND_MAX 100u /* per second, so that a million sessions do not keep the leaders busy */
 #define RETRY_USEC (1 * USEC_SEC) /* delay after a query without an answer */
