@@ -16,8 +16,8 @@ static const char usage[] =
     "  --world NAME   only this world; otherwise each seed chooses one\n"
     "  --find KIND    only such findings count, known or not; * stands for any text\n"
     "  --seconds N    begin no seed after this time\n"
-    "  --keep-going   continue after a finding, and do not shrink it\n"
-    "  --no-shrink    report a finding as it is\n"
+    "  --keep-going   continue after a finding, and tell no story\n"
+    "  --no-shrink    tell the story of a finding as it is\n"
     "  -v             print the whole history and the logs of the nodes\n"
     "The worlds:\n";
 
@@ -91,10 +91,11 @@ static void story_tell(const struct options *o, struct scenario *s, const char *
     struct attempt again;
     struct buf text = {0};
     size_t count = s->count;
-    scenario_shrink(s, kind);
+    if (o->shrinks)
+        scenario_shrink(s, kind);
 
     settings_format(&s->settings, &text);
-    printf("%zu of its %zu actions suffice, in %.*s", s->count, count, STR_ARG(buf_str(&text)));
+    printf("%zu of its %zu actions remain, in %.*s", s->count, count, STR_ARG(buf_str(&text)));
     buf_deinit(&text);
     attempt_run(s, (struct attempt_output){o->is_verbose, kind}, &again);
     must(attempt_find(&again, kind) != NULL);
@@ -123,11 +124,11 @@ static bool seed_passes(const struct options *o, uint64_t seed, struct census *c
 
     const struct check_finding *f = failure_of(o, &result);
     bool passes = !f && (seed != o->from || o->count == 1 || is_repeatable(&s, &result));
-    if (o->is_verbose && !(f && o->shrinks))
+    if (o->is_verbose && (!f || o->keeps_going))
         attempt_run(&s, (struct attempt_output){.is_verbose = true}, &(struct attempt){0});
     if (f)
         finding_print(seed, f);
-    if (f && o->shrinks)
+    if (f && !o->keeps_going)
         story_tell(o, &s, f->kind);
     scenario_deinit(&s);
     return passes;
@@ -168,8 +169,9 @@ static struct options options_read(int argc, char **argv)
             o.wanted = optarg;
         } else if (c == 't') {
             o.seconds = number_of(optarg);
-        } else if (c == 'k' || c == 's') {
-            o.keeps_going |= c == 'k';
+        } else if (c == 'k') {
+            o.keeps_going = true;
+        } else if (c == 's') {
             o.shrinks = false;
         } else if (c == 'v') {
             o.is_verbose = true;

@@ -33,6 +33,7 @@ struct sim_client {
 
     /* When it does the next thing in its state: connects, gives up, pings or closes. */
     usec_t deadline;
+    usec_t heard_at; /* its last PUBLISH of the node */
     usec_t stalled_until, dawdles_until, unconfirmed_until;
 
     usec_t greets_until;

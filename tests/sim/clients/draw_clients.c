@@ -6,9 +6,12 @@
 #define MQTT3_EXPIRY_SEC (30 * 86400u)
 #define PAYLOAD_BYTES_MIN 8u /* for the number of the message */
 #define WIDTH_MAX 500u
-#define MESSAGES_MAX 2500u /* of a round */
+#define MESSAGES_MAX 2500u   /* of a round */
+#define BYTES_MAX (4u << 20) /* of a round, so that the queue of a clean session does not fill */
 #define REPETITIONS_MAX 63u
 #define READINGS_MAX 511u
+#define ORDERED_GROUP "$share/$ordered:o/" JOB_FILTER
+#define OWN_TOPIC_PERCENT 90
 
 /* With a round trip for each page of one message, more would take too long. */
 #define TINY_WIDTH_MAX 24u
@@ -24,26 +27,37 @@ struct habits {
     uint32_t vanishing;       /* percent of the connections that are left without a word */
     uint32_t settled;  /* percent of the connections, which go to the usual node of their client */
     uint32_t dawdling; /* percent of the episodes, before which the client stops to acknowledge */
-    uint32_t actor_count;   /* of the clients, which have the episodes; the others only listen */
-    uint32_t clean_starts;  /* percent of the connections */
-    uint32_t echoes;        /* percent of the episodes, which another client answers at once */
-    uint32_t message_count; /* so far */
+    uint32_t actor_count;  /* of the clients, which have the episodes; the others only listen */
+    uint32_t clean_starts; /* percent of the connections */
+    uint32_t echoes;       /* percent of the episodes, which another client answers at once */
+    uint32_t message_count, bytes; /* so far */
 };
+
+static bool is_careful(struct drawing *d)
+{
+    return draw_percent(d, d->world->careful);
+}
 
 static void profile_draw(struct drawing *d, struct profile *p)
 {
     p->version = draw_percent(d, 35) ? 4 : 5;
-    if (draw_percent(d, 55))
+    if (draw_percent(d, 55) || is_careful(d))
         p->expiry_sec = p->version == 4
                             ? MQTT3_EXPIRY_SEC
                             : DRAW_ONE_OF(d, uint32_t, 3, 40, 3600, 864000, 864000, 864000);
     p->keep_alive_sec = DRAW_ONE_OF(d, uint32_t, 5, 10, 10, 60);
-    p->has_will = draw_percent(d, 55);
+    p->has_will = draw_percent(d, 30);
     p->will_has_retain = draw_percent(d, 70);
     p->will_qos = draw_below(d, 3);
-    p->has_birth = draw_percent(d, 50);
+    p->has_birth = draw_percent(d, 30);
     p->birth_has_retain = draw_percent(d, 75);
     p->birth_qos = draw_below(d, 3);
+    if (draw_percent(d,
+                     50)) { /* as most firmware, it tells "online" and "offline" in the same way */
+        p->has_will = p->has_birth = true;
+        p->birth_has_retain = p->will_has_retain;
+        p->birth_qos = p->will_qos;
+    }
     p->is_eager = draw_percent(d, 20);
     p->resubscribes = draw_percent(d, 75);
     p->ack_usec = draw_percent(d, 30) ? draw_scale(d, 100, 20 * USEC_MSEC) : 0;
@@ -66,17 +80,34 @@ void draw_profiles(struct drawing *d)
     struct settings *s = &d->scenario->settings;
     const char *group[2];
     for (size_t i = 0; i < countof(group); i++)
-        group[i] = DRAW_ONE_OF(d, const char *, "$share/g/" JOB_FILTER,
-                               "$share/$ordered:o/" JOB_FILTER, "$queue/" QUEUE_NAME);
+        group[i] = DRAW_ONE_OF(d, const char *, "$share/g/" JOB_FILTER, ORDERED_GROUP,
+                               "$queue/" QUEUE_NAME);
+    if (is_careful(d))
+        group[0] = group[1] = ORDERED_GROUP;
 
+    s->has_single_reader = draw_percent(d, 30);
+    s->attempt_max = s->has_single_reader ? 0 : DRAW_ONE_OF(d, uint32_t, 0, 1, 2);
+
+    bool is_fleet = draw_percent(d, 50);
     for (struct profile *p = s->client; p < s->client + s->client_count; p++) {
+        /* The devices of a fleet have the same firmware, so a race that needs it meets many. */
+        if (is_fleet && p > s->client && draw_percent(d, 75)) {
+            *p = s->client[0];
+            continue;
+        }
+
         profile_draw(d, p);
         if (draw_percent(d, d->world->members))
             p->group = group[draw_below(d, countof(group))];
-        s->has_queue |= p->group && p->group[1] == 'q';
+        bool reads_queue = p->group && p->group[1] == 'q';
+        s->has_queue |= reads_queue;
+        if (reads_queue && p->version == 5)
+            p->refusal_percent = DRAW_ONE_OF(d, uint32_t, 0, 0, 2, 10);
 
         /* In an ordered group, it would rightly stop the messages of its publishers. */
-        if (p->group && !strstr(p->group, "ordered") && p->receive_max > 0 && draw_percent(d, 30))
+        bool is_ordered =
+            reads_queue ? s->has_single_reader : p->group && strstr(p->group, "ordered");
+        if (p->group && !is_ordered && p->receive_max > 0 && draw_percent(d, 30))
             p->ack_usec = USEC_NEVER;
     }
 }
@@ -84,8 +115,9 @@ void draw_profiles(struct drawing *d)
 static struct habits habits_draw(struct drawing *d)
 {
     struct habits h = {.topic_count = 1 + draw_below(d, 4)};
+    bool has_one_qos = draw_percent(d, 40);
     for (size_t i = 0; i < countof(h.qos); i++)
-        h.qos[i] = draw_below(d, 3);
+        h.qos[i] = has_one_qos && i > 0 ? h.qos[0] : draw_below(d, 3);
     h.bursts = DRAW_ONE_OF(d, uint32_t, 0, 10, 40);
     h.streams = DRAW_ONE_OF(d, uint32_t, 0, 15, 40);
     h.large = DRAW_ONE_OF(d, uint32_t, 0, 0, 5, 30);
@@ -105,11 +137,16 @@ static const struct profile *profile_of(const struct drawing *d, const struct ac
     return &d->scenario->settings.client[a->client];
 }
 
+static bool is_direct(struct drawing *d)
+{
+    return d->scenario->settings.has_own_topics && draw_percent(d, OWN_TOPIC_PERCENT);
+}
+
 static void amount_draw(struct drawing *d, const struct habits *h, struct action *a)
 {
     a->width = a->count = 1;
     a->depth = DRAW_ONE_OF(d, uint32_t, 1, 1, 2, 2, 3);
-    if (draw_percent(d, h->bursts) && a->family != TOPIC_STATE) {
+    if (draw_percent(d, h->bursts) && a->family <= TOPIC_JOB) {
         bool is_tiny = d->scenario->settings.tiny_percent > 0;
         a->width = (uint32_t)draw_scale(d, 2, is_tiny ? TINY_WIDTH_MAX : WIDTH_MAX);
     } else if (draw_percent(d, h->streams)) {
@@ -128,6 +165,10 @@ static void publish_draw(struct drawing *d, const struct habits *h, struct actio
         a->family = TOPIC_JOB;
     else if (draw_percent(d, 15))
         a->family = TOPIC_STATE;
+    else if (is_direct(d))
+        a->family = TOPIC_COMMAND;
+    if (a->family == TOPIC_COMMAND)
+        a->topic = draw_below(d, d->scenario->settings.client_count);
     a->has_retain = a->family != TOPIC_JOB && draw_percent(d, d->world->retained);
     amount_draw(d, h, a);
 
@@ -155,6 +196,8 @@ static void subscribe_draw(struct drawing *d, const struct habits *h, struct act
                             "state/#", "+/0");
     if (group && a->filter[0] == '+') /* the model could not tell how a job has come */
         a->filter = "t/0";
+    if (is_direct(d))
+        a->filter = NULL;
     if (!draw_percent(d, h->options))
         return;
     a->is_no_local = draw_percent(d, 30);
@@ -210,6 +253,7 @@ static struct action action_begin(struct drawing *d, const struct habits *h, uin
     if (draw_percent(d, h->settled))
         a.node = client % d->scenario->settings.node_count;
     a.qos = h->qos[draw_below(d, countof(h->qos))];
+    a.qos = is_careful(d) ? 2 : a.qos;
     a.pick = draw_below(d, UINT32_MAX);
     return a;
 }
@@ -219,7 +263,10 @@ static void action_add(struct drawing *d, struct habits *h, struct action a)
     uint32_t count = a.width * a.depth * a.count;
     if (h->message_count + count > MESSAGES_MAX)
         a.width = a.depth = a.count = count = 1;
+    if (h->bytes + count * a.size > BYTES_MAX)
+        a.size = (uint32_t)usec_min(a.size, PAYLOAD_BYTES_MIN);
     h->message_count += count;
+    h->bytes += count * a.size;
     scenario_add(d->scenario, a);
     d->length = usec_max(d->length, a.at + (a.kind == ACTION_PUBLISH ? a.duration * a.count : 0));
 }
@@ -293,21 +340,51 @@ static void routine_draw(struct drawing *d, struct habits *h, uint32_t client)
     }
 }
 
-/* What a client has begun during a fault meets what it does while the node catches up. */
+static void sudden_move_draw(struct drawing *d, struct habits *h, uint32_t client, usec_t at,
+                             uint32_t node)
+{
+    struct action a = action_begin(d, h, client, at);
+    connect_draw(d, h, &a);
+    a.node = node;
+    a.is_sudden = true;
+    action_add(d, h, a);
+}
+
+/* What a client has begun at a failing node meets what it does after it has given that node up, or while
+ * the node catches up. */
+static void straddler_draw(struct drawing *d, struct habits *h, uint32_t client,
+                           const struct action *fault)
+{
+    uint32_t node_count = d->scenario->settings.node_count;
+    usec_t begin = fault->at + rng_below(&d->rng, fault->duration);
+    usec_t end = fault->at + fault->duration;
+    if (draw_percent(d, 70)) {
+        usec_t early = usec_until(2 * USEC_SEC, fault->at);
+        sudden_move_draw(d, h, client, draw_percent(d, 30) ? early : begin, fault->node);
+    }
+    episode_draw(d, h, client, begin);
+
+    usec_t again = end + draw_scale(d, 500, 128 * USEC_MSEC);
+    if (draw_percent(d, 30))
+        again = rng_between(&d->rng, begin, end);
+    if (draw_percent(d, 70)) {
+        uint32_t other = (fault->node + 1 + draw_below(d, node_count - 1)) % node_count;
+        sudden_move_draw(d, h, client, again, other);
+    }
+    episode_draw(d, h, client, again);
+    d->length = usec_max(d->length, end);
+}
+
+/* The last client stays out, so that somebody sees what happens. */
 static void straddlers_draw(struct drawing *d, struct habits *h, struct action fault)
 {
-    if (fault.kind == ACTION_LEAP)
+    if (fault.kind == ACTION_LEAP || fault.kind == ACTION_CLOG)
         return;
 
     d->failing_node = fault.node;
-    for (uint32_t client = 0; client < d->scenario->settings.client_count; client++) {
-        if (!draw_percent(d, d->world->straddling))
-            continue;
-        usec_t end = fault.at + fault.duration;
-        episode_draw(d, h, client, fault.at + rng_below(&d->rng, fault.duration));
-        episode_draw(d, h, client, end + draw_scale(d, 500, 128 * USEC_MSEC));
-        d->length = usec_max(d->length, end);
-    }
+    for (uint32_t client = 0; client + 1 < d->scenario->settings.client_count; client++)
+        if (draw_percent(d, d->world->straddling))
+            straddler_draw(d, h, client, &fault);
 }
 
 /* A sensor publishes at a steady pace, from before the faults until after them. */
@@ -350,12 +427,25 @@ static void opening_draw(struct drawing *d, struct habits *h, uint32_t client)
     }
 }
 
+/* An application shows which devices are online. Other actions may still meet its client. */
+static void monitor_draw(struct drawing *d, struct habits *h, uint32_t client)
+{
+    struct action a = action_begin(d, h, client, 500 * USEC_MSEC);
+    a.kind = ACTION_SUBSCRIBE;
+    a.filter = "state/#";
+    a.qos = 2;
+    if (profile_of(d, &a)->ack_usec != USEC_NEVER)
+        action_add(d, h, a);
+}
+
 void draw_client_actions(struct drawing *d)
 {
     uint32_t client_count = d->scenario->settings.client_count;
     struct habits h = habits_draw(d);
     for (uint32_t client = 0; client < client_count && d->round == 0; client++)
         opening_draw(d, &h, client);
+    if (draw_percent(d, 60))
+        monitor_draw(d, &h, client_count - 1);
     for (uint32_t left = draw_below(d, 3); left > 0; left--)
         if (!draw_percent(d, d->world->silent))
             sensor_draw(d, &h);

@@ -2,6 +2,11 @@
 #include "sim/clients/worlds.h"
 
 #define FAULT_USEC_MAX (16 * USEC_SEC)
+
+/* The others remove the routes of a node after ten minutes. */
+#define FORGOTTEN_USEC (650 * USEC_SEC)
+#define FORGOTTEN_PERCENT 3
+
 #define LONG_PERCENT 8 /* of the faults, which outlast all timeouts */
 
 /* Half of the faults are the plain ones that users meet most. */
@@ -10,7 +15,15 @@ static enum action_kind kind_draw(struct drawing *d)
     if (d->world->faults == FAULTS_PACKETS)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_LOSS_ALL, ACTION_LOSS_ALL, ACTION_LOSSY,
                            ACTION_STALL_ONE, ACTION_RESET_ONE, ACTION_RESET_ALL, ACTION_RESET_ALL,
-                           ACTION_FULL_LANES, ACTION_FULL_LANES);
+                           ACTION_FULL_LANES, ACTION_FULL_LANES, ACTION_SKEW, ACTION_CLOG);
+    if (d->world->faults == FAULTS_BACKLOG)
+        return DRAW_ONE_OF(d, enum action_kind, ACTION_SKEW, ACTION_SKEW, ACTION_FULL_LANES);
+    if (d->world->faults == FAULTS_REPLIES)
+        return DRAW_ONE_OF(d, enum action_kind, ACTION_LOST_REPLIES, ACTION_LOST_REPLIES,
+                           ACTION_SKEW);
+    if (d->world->faults == FAULTS_SERVICE)
+        return DRAW_ONE_OF(d, enum action_kind, ACTION_DRAIN, ACTION_DRAIN, ACTION_STOP,
+                           ACTION_SKEW);
     if (d->world->faults == FAULTS_LASTING)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_DISK_HANGS, ACTION_DISK_HANGS,
                            ACTION_SLOW_DISK, ACTION_DELAY, ACTION_DELAY, ACTION_LOSSY, ACTION_CUT,
@@ -38,8 +51,13 @@ static usec_t duration_draw(struct drawing *d, enum action_kind kind)
         return rng_between(&d->rng, 45, 60) * USEC_SEC;
     if (kind == ACTION_RESET_ONE || kind == ACTION_RESET_ALL)
         return draw_scale(d, 16 * USEC_MSEC, 2 * USEC_SEC);
-    if (kind == ACTION_LOSSY || kind == ACTION_LOSS_ALL || kind == ACTION_FULL_LANES)
+    if (kind == ACTION_CLOG)
+        return draw_scale(d, 250 * USEC_MSEC, 2 * USEC_SEC);
+    if (kind == ACTION_LOSSY || kind == ACTION_LOSS_ALL || kind == ACTION_SKEW ||
+        kind == ACTION_FULL_LANES || kind == ACTION_LOST_REPLIES)
         return draw_scale(d, 4 * USEC_SEC, 40 * USEC_SEC);
+    if ((kind == ACTION_POWER || kind == ACTION_ISOLATE) && draw_percent(d, FORGOTTEN_PERCENT))
+        return FORGOTTEN_USEC;
     if (draw_percent(d, LONG_PERCENT))
         return rng_between(&d->rng, 30, 90) * USEC_SEC;
 
@@ -55,20 +73,32 @@ static void fault_add(struct drawing *d, struct action a)
     d->faults_until = usec_max(d->faults_until, a.at + a.duration);
 }
 
+/* The links of a node come back one by one, which stretches its first moments. */
+static void slow_return_draw(struct drawing *d, struct action fault)
+{
+    fault.kind = ACTION_CLOG;
+    fault.at += fault.duration;
+    fault.duration = draw_scale(d, 250 * USEC_MSEC, USEC_SEC);
+    fault_add(d, fault);
+}
+
 /* Most races of a returning node are in its first moments. */
 static void hiccups_draw(struct drawing *d)
 {
     struct action a = {.round = d->round, .at = USEC_SEC};
     a.node = a.peer = draw_below(d, d->scenario->settings.node_count);
-    a.kind =
-        DRAW_ONE_OF(d, enum action_kind, ACTION_PAUSE, ACTION_PAUSE, ACTION_ISOLATE, ACTION_DEAF);
+    a.kind = DRAW_ONE_OF(d, enum action_kind, ACTION_PAUSE, ACTION_PAUSE, ACTION_ISOLATE,
+                         ACTION_DEAF, ACTION_CLOG);
     usec_t duration_max = DRAW_ONE_OF(d, usec_t, 3 * USEC_SEC, 12 * USEC_SEC);
+    bool returns_slowly = draw_percent(d, 50);
     d->hot_count = 0;
     for (uint32_t left = 3 + draw_below(d, 6); left > 0; left--) {
         a.duration = draw_scale(d, duration_max / 5, duration_max);
         fault_add(d, a);
         draw_mark_hot(d, a.at + rng_below(&d->rng, a.duration));
         draw_mark_hot(d, a.at + a.duration);
+        if (returns_slowly)
+            slow_return_draw(d, a);
         a.at += a.duration + draw_scale(d, 500 * USEC_MSEC, 4 * USEC_SEC);
     }
     d->length = d->faults_until + USEC_SEC;
@@ -94,6 +124,31 @@ static void fault_draw(struct drawing *d, struct action a)
                                               .at = a.at + a.duration - 8 * USEC_SEC});
 }
 
+static void outage_draw(struct drawing *d)
+{
+    uint32_t node_count = d->scenario->settings.node_count, first = draw_below(d, node_count);
+    struct action a = {.round = d->round, .at = draw_moment(d)};
+    a.duration = draw_scale(d, 4 * USEC_SEC, 48 * USEC_SEC);
+    a.kind = DRAW_ONE_OF(d, enum action_kind, ACTION_KILL, ACTION_POWER, ACTION_PAUSE,
+                         ACTION_DISK_HANGS, ACTION_ISOLATE);
+    for (uint32_t i = 1; i < node_count; i++) {
+        a.node = a.peer = (first + i) % node_count;
+        fault_add(d, a);
+    }
+    draw_mark_hot(d, a.at);
+    draw_mark_hot(d, a.at + a.duration);
+
+    /* Clients have more to lose at the node that is left. */
+    d->failing_node = first;
+    a.node = a.peer = first;
+    a.kind = ACTION_STOP;
+    a.at += rng_below(&d->rng, usec_min(a.duration, 5 * USEC_SEC));
+    a.duration = 40 * USEC_SEC;
+    draw_mark_hot(d, a.at);
+    if (draw_percent(d, 35))
+        fault_add(d, a);
+}
+
 void draw_faults(struct drawing *d)
 {
     uint32_t node_count = d->scenario->settings.node_count;
@@ -104,8 +159,14 @@ void draw_faults(struct drawing *d)
         return;
     }
 
+    if (d->world->faults == FAULTS_MAJORITY) {
+        outage_draw(d);
+        return;
+    }
+
     struct action a = {.round = d->round};
-    bool is_alone = d->world->faults == FAULTS_ONE_NODE || d->world->faults == FAULTS_LASTING;
+    bool is_alone = d->world->faults == FAULTS_ONE_NODE || d->world->faults == FAULTS_LASTING ||
+                    d->world->faults == FAULTS_SERVICE || d->world->faults == FAULTS_REPLIES;
     uint32_t count = is_alone ? 1 : 1 + draw_below(d, 6);
     for (uint32_t i = 0; i < count; i++) {
         a.kind = kind_draw(d);
@@ -113,22 +174,47 @@ void draw_faults(struct drawing *d)
         a.peer = peer_draw(d, a.kind, a.node);
 
         /* Two nodes have a dozen connections, and a race needs the right one to break. */
-        bool is_repeated = a.kind >= ACTION_STALL_ONE && a.kind <= ACTION_RESET_ALL;
+        bool is_repeated =
+            a.kind == ACTION_CLOG || (a.kind >= ACTION_STALL_ONE && a.kind <= ACTION_RESET_ALL);
         for (uint32_t left = is_repeated ? 1 + draw_below(d, 6) : 1; left > 0; left--)
             fault_draw(d, a);
+    }
+}
+
+static void meddling_draw(struct drawing *d)
+{
+    const struct settings *s = &d->scenario->settings;
+    for (uint64_t left = draw_scale(d, 4, 31); left > 0; left--) {
+        struct action a = {.round = d->round};
+        a.kind = DRAW_ONE_OF(d, enum action_kind, ACTION_BROWSE, ACTION_BROWSE, ACTION_KICK,
+                             ACTION_KICK, ACTION_DELETE, ACTION_PURGE, ACTION_RETRY);
+        a.at = draw_moment(d);
+        a.node = draw_below(d, s->node_count);
+        a.client = draw_below(d, s->client_count);
+        a.pick = draw_below(d, UINT32_MAX);
+        scenario_add(d->scenario, a);
     }
 }
 
 void draw_operator(struct drawing *d)
 {
     const struct settings *s = &d->scenario->settings;
-    for (uint32_t left = DRAW_ONE_OF(d, uint32_t, 0, 0, 1, 3, 8); left > 0; left--) {
+    if (draw_percent(d, d->world->meddling))
+        meddling_draw(d);
+
+    uint32_t change_count = DRAW_ONE_OF(d, uint32_t, 0, 0, 1, 3, 8);
+    for (uint32_t left = draw_percent(d, d->world->reshaping) ? 24 : change_count; left > 0;
+         left--) {
         struct action a = {.round = d->round};
         a.kind = DRAW_ONE_OF(d, enum action_kind, ACTION_SPLIT, ACTION_SPLIT, ACTION_TRANSFER,
                              ACTION_TRANSFER, ACTION_MERGE);
         a.at = draw_moment(d);
         a.node = draw_below(d, s->node_count);
         a.pick = draw_below(d, UINT32_MAX);
+
+        /* It could hand a range to the sick node, and the model expects prompt answers. */
+        if (a.kind == ACTION_TRANSFER && d->world->faults == FAULTS_LASTING)
+            a.kind = ACTION_SPLIT;
         if (s->has_wrong_clocks && s->node_count > 1 && draw_percent(d, 25)) {
             a.kind = ACTION_SET_CLOCK;
             a.duration = draw_scale(d, USEC_MSEC, 86400 * USEC_SEC);

@@ -1,7 +1,10 @@
 /* The session of a client: its exchanges of QoS 1 and 2 in both directions (MQTT 5, section 4.3).
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/hash.h"
 #include "base/mem.h"
 #include "sim/clients/client.h"
+
+#define UNSPECIFIED_ERROR 0x80
 
 struct exchange {
     struct list link;
@@ -144,6 +147,7 @@ static void publish_receive(struct sim_client *c, const struct packet *p)
 void exchanges_receive(struct sim_client *c, const struct packet *p)
 {
     if (p->type == PACKET_PUBLISH) {
+        c->heard_at = sys_now();
         publish_receive(c, p);
     } else if (p->type == PACKET_PUBREL) {
         struct exchange *x = exchange_find(&c->received, p->id);
@@ -155,6 +159,25 @@ void exchanges_receive(struct sim_client *c, const struct packet *p)
     }
 }
 
+static bool refuses(const struct sim_client *c, const struct history_line *received)
+{
+    return str_has_prefix(str_of(received->topic), STR("job/")) && received->qos == 1 &&
+           hash_u64(sys_now() + received->message) % 100 < c->profile->refusal_percent;
+}
+
+static void acknowledge(struct sim_client *c, const struct exchange *x)
+{
+    uint32_t code = refuses(c, &x->publish) ? UNSPECIFIED_ERROR : 0;
+    if (x->publish.kind == HISTORY_RECEIVE)
+        client_record(c, (struct history_line){.kind = HISTORY_ACKNOWLEDGE,
+                                               .message = x->publish.message,
+                                               .code = code});
+    if (code != 0)
+        wire_put_refusal(&c->out, x->id, code);
+    else
+        wire_put_ack(&c->out, x->publish.qos == 1 ? PACKET_PUBACK : PACKET_PUBREC, x->id);
+}
+
 usec_t exchanges_acknowledge(struct sim_client *c)
 {
     list_each_item (x, &c->acks, struct exchange, link) {
@@ -162,10 +185,7 @@ usec_t exchanges_acknowledge(struct sim_client *c)
         if (due_at > sys_now())
             return due_at;
 
-        if (x->publish.kind == HISTORY_RECEIVE)
-            client_record(c, (struct history_line){.kind = HISTORY_ACKNOWLEDGE,
-                                                   .message = x->publish.message});
-        wire_put_ack(&c->out, x->publish.qos == 1 ? PACKET_PUBACK : PACKET_PUBREC, x->id);
+        acknowledge(c, x);
         exchange_free(x);
     }
     return USEC_NEVER;

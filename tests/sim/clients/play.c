@@ -136,6 +136,10 @@ void play_audit(uint32_t node, usec_t usec)
     client_act(auditor, &read_all, /*is_repetition=*/false);
     sys_run_until(sys_now() + usec);
 
+    /* With a short queue, hundreds of retained messages take a round trip each. */
+    while (auditor->heard_at + usec / 2 > sys_now())
+        sys_run_until(auditor->heard_at + usec / 2);
+
     play_record((struct history_line){.kind = HISTORY_QUIET, .connection = auditor->connection});
     client_switch_off(auditor);
 }

@@ -56,6 +56,8 @@ void settings_format(const struct settings *s, struct buf *out)
         buf_printf(out, ", %u %% of the tables tiny", s->tiny_percent);
     if (s->preemption_ppm > 0)
         buf_printf(out, ", threads are preempted");
+    if (s->has_long_turns)
+        buf_printf(out, ", long turns");
     if (s->has_wrong_clocks)
         buf_printf(out, ", wrong clocks");
     if (s->has_few_indexes)

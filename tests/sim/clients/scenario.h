@@ -32,8 +32,9 @@ struct profile {
     usec_t ack_usec;      /* that it takes for a message; USEC_NEVER: it hangs, and only pings */
     usec_t patience_usec; /* for a CONNACK */
     usec_t retry_usec;    /* until it connects again */
-    bool is_visitor;      /* it subscribes to its group with QoS 0 */
-    const char *group;    /* its only filter for jobs, or NULL */
+    uint32_t refusal_percent; /* of the jobs of a named queue, which it returns */
+    bool is_visitor;          /* it subscribes to its group with QoS 0 */
+    const char *group;        /* its only filter for jobs, or NULL */
 };
 
 struct settings {
@@ -45,8 +46,12 @@ struct settings {
     uint32_t socket_bytes, preemption_ppm, batch_delay_ms;
     uint32_t queue_limit;  /* SessionInboxSize */
     uint32_t tiny_percent; /* of the internal tables, pages and batches */
-    bool has_wrong_clocks, has_queue;
+    bool has_long_turns;   /* the loops believe that their work has taken long */
+    bool has_wrong_clocks;
+    bool has_queue, has_single_reader;
+    uint32_t attempt_max; /* of the named queue */
     bool has_few_indexes; /* some nodes have no replica of the subscriptions, and ask the others */
+    bool has_own_topics;  /* most subscriptions are to cmd/CLIENT, which no other filter matches */
     bool is_left;         /* at the end the clients remove all that they have stored */
     struct profile client[CLIENT_MAX];
 };
@@ -59,7 +64,7 @@ enum action_kind {
     ACTION_KIND_COUNT
 };
 
-enum topic_family { TOPIC_PLAIN, TOPIC_JOB, TOPIC_STATE };
+enum topic_family { TOPIC_PLAIN, TOPIC_JOB, TOPIC_STATE, TOPIC_COMMAND };
 
 enum leave {
     LEAVE_DISCONNECT,
@@ -91,7 +96,7 @@ struct action {
     uint32_t qos, expiry_sec, size;
     bool has_retain;
 
-    const char *filter;
+    const char *filter; /* NULL: the topic of the commands for this client */
     bool is_no_local, is_as_published;
     uint32_t handling, identifier;
 };

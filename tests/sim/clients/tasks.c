@@ -44,6 +44,8 @@ static const char *topic_of(const struct sim_client *c, enum topic_family family
     char text[32];
     if (family == TOPIC_STATE)
         snprintf(text, sizeof text, "state/%s", c->name);
+    else if (family == TOPIC_COMMAND)
+        snprintf(text, sizeof text, "cmd/%c", 'a' + number);
     else
         snprintf(text, sizeof text, "%s/%u", family == TOPIC_JOB ? "job" : "t", number);
     return history_text(&play.history, str_of(text));
@@ -65,6 +67,8 @@ static void publishes_add(struct sim_client *c, const struct action *a)
 static void subscribe_add(struct sim_client *c, const struct action *a)
 {
     struct history_line line = {.kind = HISTORY_UNSUBSCRIBE, .topic = a->filter};
+    if (!a->filter)
+        line.topic = topic_of(c, TOPIC_COMMAND, a->client);
     if (a->kind == ACTION_SUBSCRIBE) {
         line.kind = HISTORY_SUBSCRIBE;
         line.qos = a->qos;
@@ -113,7 +117,7 @@ void client_greet(struct sim_client *c, const char *filter)
     if (c->state != CLIENT_CONNECTED || c->greets_until <= sys_now() || c->task_count > 0)
         return;
 
-    const char *topic = topic_of(c, TOPIC_PLAIN, /*number=*/strcmp(filter, "t/1") == 0);
+    const char *topic = strpbrk(filter, "+#") ? topic_of(c, TOPIC_PLAIN, 0) : filter;
     if (filter[0] == '$')
         topic = topic_of(c, TOPIC_JOB, 0);
     else if (strcmp(filter, "state/#") == 0)

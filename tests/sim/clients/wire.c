@@ -134,6 +134,14 @@ void wire_put_ack(struct buf *out, enum packet_type type, uint32_t id)
     packet_put(out, type, type == PACKET_PUBREL ? 2 : 0, &body);
 }
 
+void wire_put_refusal(struct buf *out, uint32_t id, uint32_t code)
+{
+    struct buf body = {0};
+    buf_put_u16(&body, (uint16_t)id);
+    buf_put_u8(&body, (uint8_t)code);
+    packet_put(out, PACKET_PUBACK, 0, &body);
+}
+
 void wire_put_ping(struct buf *out)
 {
     packet_put(out, PACKET_PINGREQ, 0, &(struct buf){0});

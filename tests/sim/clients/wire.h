@@ -43,6 +43,9 @@ void wire_put_subscribe(struct buf *out, uint32_t version, const struct history_
 
 /* PUBACK, PUBREC, PUBREL or PUBCOMP. */
 void wire_put_ack(struct buf *out, enum packet_type type, uint32_t id);
+
+/* A PUBACK of MQTT 5 with a reason. */
+void wire_put_refusal(struct buf *out, uint32_t id, uint32_t code);
 void wire_put_ping(struct buf *out);
 void wire_put_disconnect(struct buf *out, uint32_t code);
 

@@ -8,7 +8,7 @@
 
 const struct world worlds[] = {
     {"calm", "all kinds of clients, and no fault", .weight = 2, .retained = 40, .leaving = 25,
-     .moving = 12, .members = 20, .impatient = 30},
+     .moving = 12, .members = 20, .impatient = 30, .direct = 20},
     {"dashboards", "several clients write the same retained topics", .weight = 2, .retained = 90,
      .leaving = 15, .moving = 8, .impatient = 30},
     {"sleepers", "devices wake up, hurry and leave, some for days", .weight = 2, .retained = 40,
@@ -19,28 +19,46 @@ const struct world worlds[] = {
      .faults = FAULTS_ONE_NODE, .retained = 55, .leaving = 15, .moving = 8, .members = 10,
      .impatient = 30},
     {"roamers", "devices move from node to node, while one fails", .weight = 3,
-     .faults = FAULTS_ONE_NODE, .retained = 70, .leaving = 30, .moving = 55, .impatient = 30},
+     .faults = FAULTS_ONE_NODE, .retained = 70, .leaving = 30, .moving = 55, .impatient = 30,
+     .straddling = 50},
     {"hiccups", "hasty devices, and a node that is often gone for a moment", .weight = 4,
-     .faults = FAULTS_HICCUPS, .retained = 40, .leaving = 60, .moving = 35, .impatient = 70},
+     .faults = FAULTS_HICCUPS, .retained = 40, .leaving = 85, .moving = 5, .impatient = 20,
+     .straddling = 90},
     {"commuters", "all devices come and go, while a node is often gone for a moment", .weight = 2,
-     .faults = FAULTS_HICCUPS, .retained = 60, .leaving = 55, .moving = 70, .impatient = 10,
-     .straddling = 70},
-    {"restarts", "devices restart and stay, and no node fails", .weight = 2, .retained = 10,
-     .leaving = 3, .moving = 30},
+     .faults = FAULTS_HICCUPS, .retained = 60, .leaving = 55, .moving = 50, .impatient = 60,
+     .straddling = 30},
+    {"restarts", "devices restart and stay, and some connections are late", .weight = 2,
+     .faults = FAULTS_BACKLOG, .retained = 10, .leaving = 3, .moving = 30, .direct = 20},
     {"browsers", "clients mostly subscribe and unsubscribe, and the network loses packets",
      .weight = 2, .faults = FAULTS_PACKETS, .bustling = 70, .retained = 30, .silent = 95,
-     .leaving = 2, .moving = 3, .straddling = 25},
+     .leaving = 2, .moving = 3, .straddling = 25, .direct = 50},
+    {"newcomers", "devices subscribe to their commands, while a node is often gone for a moment",
+     .weight = 2, .faults = FAULTS_HICCUPS, .bustling = 30, .retained = 30, .silent = 95,
+     .leaving = 2, .moving = 3, .straddling = 25, .direct = 100},
     {"rough", "devices move, and the network loses packets", .weight = 5, .faults = FAULTS_PACKETS,
      .retained = 55, .leaving = 10, .moving = 35, .impatient = 30, .straddling = 20},
     {"rough-workers", "groups and a queue in that network", .weight = 2, .faults = FAULTS_PACKETS,
      .retained = 10, .leaving = 10, .moving = 10, .members = 85, .impatient = 30, .bustling = 50},
+    {"pipeline", "careful workers come and go, and some connections are late", .weight = 2,
+     .faults = FAULTS_BACKLOG, .retained = 10, .leaving = 3, .moving = 3, .members = 95,
+     .careful = 85, .silent = 30, .bustling = 70},
     {"sickbay", "a node or a link stays half broken", .weight = 3, .faults = FAULTS_LASTING,
      .retained = 15, .leaving = 30, .moving = 20, .members = 10, .impatient = 30},
+    {"outage", "a majority is gone, and the rest may stop meanwhile", .weight = 3,
+     .faults = FAULTS_MAJORITY, .retained = 40, .leaving = 20, .moving = 15, .members = 40,
+     .impatient = 30, .straddling = 20},
+    {"reshuffle", "ranges split, merge and move all the time, and some requests to them fail",
+     .weight = 3, .faults = FAULTS_REPLIES, .retained = 35, .leaving = 30, .moving = 25,
+     .members = 35, .impatient = 10, .reshaping = 80, .meddling = 20, .bustling = 50},
+    {"helpdesk", "an operator drains nodes, disconnects clients and deletes their data",
+     .weight = 3, .faults = FAULTS_SERVICE, .retained = 30, .leaving = 20, .moving = 15,
+     .members = 40, .impatient = 30, .careful = 30, .meddling = 100},
     {"steady", "patient clients, as scripts/torture has them", .weight = 1,
      .faults = FAULTS_ONE_NODE, .is_patient = true, .retained = 50, .leaving = 15, .moving = 12,
      .members = 40},
     {"storm", "faults overlap, also on a majority", .weight = 3, .faults = FAULTS_ANY,
-     .retained = 45, .leaving = 30, .moving = 15, .members = 25, .leaps = 10, .impatient = 30},
+     .retained = 45, .leaving = 30, .moving = 15, .members = 25, .leaps = 10, .impatient = 30,
+     .direct = 15, .meddling = 25},
 };
 const size_t world_count = countof(worlds);
 
@@ -103,8 +121,12 @@ static void cluster_draw(struct drawing *d, struct settings *s)
     s->batch_delay_ms = DRAW_ONE_OF(d, uint32_t, 20, 20, 0, 2, 60);
     s->queue_limit = draw_percent(d, 8) ? (uint32_t)draw_scale(d, 2, 100) : 0;
     s->tiny_percent = DRAW_ONE_OF(d, uint32_t, 0, 0, 30, 70, 100);
+    if (d->world->faults == FAULTS_LASTING) /* the model expects answers within a second there */
+        s->tiny_percent = 0;
+    s->has_long_turns = draw_percent(d, 30);
     s->has_wrong_clocks = draw_percent(d, 40);
     s->has_few_indexes = s->node_count > 3 && draw_percent(d, 50);
+    s->has_own_topics = draw_percent(d, d->world->direct);
     s->is_left = draw_percent(d, 20);
     s->jitter_usec = DRAW_ONE_OF(d, usec_t, 0, 4 * USEC_MSEC, 40 * USEC_MSEC);
 }

@@ -10,7 +10,11 @@ enum fault_mix {
     FAULTS_ONE_NODE, /* all faults of a round are at one node, so the others must not suffer */
     FAULTS_HICCUPS,  /* the same node is gone for a moment, again and again */
     FAULTS_PACKETS,  /* all nodes run, but packets and connections get lost */
+    FAULTS_BACKLOG,  /* some connections between the nodes are late, or full */
+    FAULTS_REPLIES,  /* some requests to the stores fail */
     FAULTS_LASTING,  /* one in each round, for so long that the cluster must get used to it */
+    FAULTS_MAJORITY, /* for so long that requests to the stores fail */
+    FAULTS_SERVICE,  /* a node is drained or stopped, or some connections are late */
     FAULTS_ANY,
 };
 
@@ -25,12 +29,16 @@ struct world {
     uint32_t retained; /* of the publishes */
     uint32_t
         silent; /* of the publishes and sensors, in place of which a client changes a subscription */
-    uint32_t leaving;    /* of the episodes of a client, which then end with its leaving */
-    uint32_t moving;     /* of the steps of a client, in which it connects again */
-    uint32_t members;    /* of the clients, which are in a shared subscription or read a queue */
-    uint32_t impatient;  /* of the clients, which wait at most some seconds for a CONNACK */
-    uint32_t leaps;      /* of the later rounds */
-    uint32_t bustling;   /* of the rounds, in which each client has a routine */
+    uint32_t leaving;   /* of the episodes of a client, which then end with its leaving */
+    uint32_t moving;    /* of the steps of a client, in which it connects again */
+    uint32_t members;   /* of the clients, which are in a shared subscription or read a queue */
+    uint32_t careful;   /* of the choices, which are a stored session, QoS 2 and an ordered group */
+    uint32_t impatient; /* of the clients, which wait at most some seconds for a CONNACK */
+    uint32_t direct;    /* of the worlds, in which each device mostly subscribes to its own topic */
+    uint32_t leaps;     /* of the later rounds */
+    uint32_t meddling;  /* of the rounds, in which the operator deals with clients */
+    uint32_t reshaping; /* of the rounds, in which the operator changes dozens of ranges */
+    uint32_t bustling;  /* of the rounds, in which each client has a routine */
     uint32_t straddling; /* of the clients, which act during a fault and again as it ends */
 };
 

@@ -25,7 +25,7 @@ static bool is_after_abandoned_connect(const struct focus *focus, usec_t at)
         array_each (sub, focus->group->members)
             if (sub->connection->client->abandoned_at <= at)
                 return true;
-    return (focus->client && focus->client->abandoned_at <= at) ||
+    return (focus->client && !focus->has_stayed && focus->client->abandoned_at <= at) ||
            (focus->topic && focus->topic->abandoned_at <= at);
 }
 
@@ -52,6 +52,8 @@ void model_report(struct model *m, usec_t at, const char *kind, const char *form
     va_end(args);
     str_copy(f->kind, sizeof f->kind, str_of(kind));
     str_copy(f->topic, sizeof f->topic, str_of(m->focus.topic ? m->focus.topic->name : ""));
+    str_copy(f->client, sizeof f->client, str_of(m->focus.client ? m->focus.client->name : ""));
+    f->message = m->focus.message ? m->focus.message->line->message : 0;
     f->at = at;
 }
 

@@ -14,7 +14,11 @@
 struct check_finding {
     char kind[CHECK_KIND_MAX]; /* the broken rule, and after a colon the circumstances */
     char text[CHECK_TEXT_MAX];
-    char topic[CHECK_KIND_MAX]; /* that it is about; empty: none */
+
+    /* What it is about. Each may be empty or 0. */
+    char topic[CHECK_KIND_MAX], client[CHECK_KIND_MAX];
+    uint32_t message;
+
     usec_t at;
     uint64_t count; /* of this kind */
 };

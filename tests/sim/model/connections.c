@@ -35,6 +35,16 @@ static const char *circumstances(const struct model *m, const char *rule, struct
     return out;
 }
 
+/* Tells whether its connection has sent another retained message on its topic while this one was open. */
+static bool has_twin(const struct message *msg)
+{
+    array_each (other, msg->topic->messages)
+        if (other != msg && other->connection == msg->connection && other->line->retain &&
+            !is_will(other) && spans_meet(other->effect, msg->effect))
+            return true;
+    return false;
+}
+
 /* What the connection may have been busy with when another node failed. */
 static const char *open_retained_kind(const struct model *m, const struct connection *c)
 {
@@ -47,6 +57,8 @@ static const char *open_retained_kind(const struct model *m, const struct connec
             return "disconnected: retained QoS 0, another node fails";
         if (has_rival(msg, msg->effect))
             return "disconnected: two writers, another node fails";
+        if (has_twin(msg))
+            return "disconnected: two of one connection, another node fails";
     }
     return NULL;
 }
@@ -113,11 +125,21 @@ static bool has_just_recovered(const struct model *m, usec_t at)
     return false;
 }
 
+static bool is_single_reader(const struct client *client)
+{
+    array_each (sub, client->subscriptions)
+        if (sub->group && sub->group->is_ordered && sub->group->declared_at != USEC_NEVER)
+            return true;
+    return false;
+}
+
 static void check_end(struct model *m, const struct connection *c)
 {
     struct span end = {c->ended_at, c->ended_at};
     char kind[CHECK_KIND_MAX];
     if (c->ending != ENDING_BROKEN || c->disconnect || c->has_stalled || may_be_taken_over(c))
+        return;
+    if (ejected_at(m, c->client, end) != USEC_NEVER)
         return;
     if (is_concerned(m, c->connect->node, end)) {
         check_reason(m, c);
@@ -133,16 +155,19 @@ static void check_end(struct model *m, const struct connection *c)
     if (c->session && !is_persistent(c) && may_still_be_sick(m, c->connect->node, c->ended_at))
         return;
 
-    bool is_half_broken = has_fault_named(m, "delay", end) || has_fault_named(m, "lossy", end);
     const char *special = is_healthy(m, end) ? NULL : open_retained_kind(m, c);
+    if (c->session && !is_healthy(m, end) && is_single_reader(c->client))
+        special = "disconnected: single reader, another node fails";
     if (c->session && !is_persistent(c) &&
         (has_just_recovered(m, c->ended_at) || has_fault_named(m, "small-packets", end)))
         special = "disconnected: another node is half broken or returns";
     if (c->session && is_concerned(m, c->connect->node, life_of(c)) && !is_healthy(m, end))
         special = "disconnected: another node fails, after its own";
-    if (!c->session && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX && is_half_broken &&
+    if (!c->session && has_just_recovered(m, c->ended_at))
+        special = "refused: another node returns";
+    if (!c->session && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX &&
         !cured_fault(m, c->connect->node, life_of(c)))
-        special = "refused: another node is half broken";
+        special = "refused: after nine seconds, another node fails";
     if (!c->session && c->previous && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX &&
         (is_healthy(m, end) || has_open_requests(c->previous)))
         special = "refused: behind its previous connection";
@@ -153,6 +178,21 @@ static void check_end(struct model *m, const struct connection *c)
                          : circumstances(m, c->session ? "disconnected" : "refused", end, kind),
                  "node %u ends connection %u of %s with code 0x%02X", c->connect->node,
                  c->connect->connection, c->client->name, c->code);
+}
+
+/* The other writer may be a previous connection of the same client. */
+static bool follows_contended(const struct model *m, const struct connection *c,
+                              const struct history_line *sent)
+{
+    array_each (msg, m->messages) {
+        bool is_sent_here = msg->connection == c || msg->last_connection == c;
+        if (!is_sent_here || msg->line > sent || !msg->line->retain)
+            continue;
+        if ((msg->send_count > 1 && sent->at < c->accepted_at + ANSWER_USEC_MAX) ||
+            (msg->line->at + ANSWER_USEC_MAX > sent->at && has_rival(msg, msg->effect)))
+            return true;
+    }
+    return false;
 }
 
 /* GUARANTEES, "Overload": a packet waits for those before it in its connection. So its time counts from
@@ -171,10 +211,8 @@ static void check_wait(struct model *m, const struct connection *c, const struct
         return;
 
     (void)circumstances(m, usec <= limit ? "slow" : "held up", wait, kind);
-    array_each (msg, m->messages)
-        if (msg->connection == c && msg->line <= sent && msg->line->retain &&
-            msg->line->at + ANSWER_USEC_MAX > sent->at && has_rival(msg, msg->effect))
-            str_copy(kind, sizeof kind, STR("held up: two writers"));
+    if (follows_contended(m, c, sent))
+        str_copy(kind, sizeof kind, STR("held up: two writers"));
     model_report(m, wait.until, kind, "%s waits %.1f s for the answer to its packet of %.6f",
                  c->client->name, (double)usec / 1e6, (double)sent->at / 1e6);
 }

@@ -83,6 +83,21 @@ usec_t settled_at(const struct model *m, usec_t sent_at)
     return is_healthy(m, (struct span){sent_at, soon}) ? soon : next_quiet(m, soon);
 }
 
+usec_t intervened_at(const struct model *m, const struct client *client, enum history_kind kind,
+                     struct span s)
+{
+    array_each (line, client->interventions)
+        if (line->kind == kind && spans_meet((struct span){line->at, settled_at(m, line->at)}, s))
+            return line->at;
+    return USEC_NEVER;
+}
+
+usec_t ejected_at(const struct model *m, const struct client *client, struct span s)
+{
+    return usec_min(intervened_at(m, client, HISTORY_KICK, s),
+                    intervened_at(m, client, HISTORY_DELETE, s));
+}
+
 static bool is_only_at(const struct fault *f, uint32_t node)
 {
     return f->line->nodes == 1u << (node - 1);
@@ -92,10 +107,29 @@ static bool is_only_at(const struct fault *f, uint32_t node)
 bool may_still_be_sick(const struct model *m, uint32_t node, usec_t at)
 {
     unsigned count = 0;
-    array_each (f, m->faults)
-        count +=
-            is_only_at(f, node) && f->line->at < at && at < usec_add(f->ended_at, SICK_USEC_MAX);
+    array_each (f, m->faults) {
+        if (f->line->at >= at || at >= usec_add(f->ended_at, SICK_USEC_MAX))
+            continue;
+        if (fault_is(f, "skew")) /* it comes and goes with the connections of any node */
+            return true;
+        count += is_only_at(f, node);
+    }
     return count >= 3;
+}
+
+const struct fault *only_hang(const struct model *m, uint32_t node, usec_t at)
+{
+    struct span until_quiet = {at, next_quiet(m, at)};
+    const struct fault *found = NULL;
+    array_each (f, m->faults) {
+        if (!spans_meet(fault_span(m, f), until_quiet))
+            continue;
+        if (!fault_is(f, "pause") || !is_only_at(f, node))
+            return NULL;
+        if (f->line->at < at && at < f->ended_at)
+            found = f;
+    }
+    return found;
 }
 
 bool was_closed_after_hang(const struct model *m, const struct connection *c)
@@ -119,7 +153,7 @@ static bool is_abandoned(const struct model *m, const struct connection *c)
 {
     return c->accepted_at == USEC_NEVER && c->ending != ENDING_BROKEN &&
            (c->ending == ENDING_VANISHED || ends_later_session(c)) &&
-           is_concerned(m, c->connect->node, life_of(c));
+           (is_concerned(m, c->connect->node, life_of(c)) || may_be_throttled(c));
 }
 
 void abandoned_derive(struct model *m)

@@ -35,7 +35,8 @@ static bool has_member_with_qos(const struct group *g, uint32_t qos, struct span
 }
 
 /* GUARANTEES, "Shared subscriptions": a message of QoS 2 "waits for this member", or "ends with the session". */
-static bool may_stay_with_member(const struct group *g, const struct message *msg, usec_t at)
+static bool may_stay_with_member(const struct model *m, const struct group *g,
+                                 const struct message *msg, usec_t at)
 {
     struct span when = {msg->effect.from, at};
     if (is_queue(g) || msg->line->qos < 2)
@@ -44,7 +45,8 @@ static bool may_stay_with_member(const struct group *g, const struct message *ms
     array_each (sub, g->members) {
         const struct session *s = sub->connection->session;
         if (sub->line->qos == 2 && spans_meet(sub->possible, when) &&
-            (!s || s->certain.until < at || !connection_at(s->client, at)))
+            (!s || s->certain.until < at || !connection_at(s->client, at) ||
+             may_be_purged(m, s->client, when)))
             return true;
     }
     return false;
@@ -73,13 +75,17 @@ static bool may_wait_after_failures(const struct model *m, const struct group *g
                                     const struct message *msg, usec_t at)
 {
     unsigned count = 0;
+    array_each (d, msg->deliveries)
+        count += d->is_returned;
     array_each (c, m->connections) {
         if (c->ended_at < msg->effect.from || c->ended_at >= at || !is_member(g, c))
             continue;
         count += c->ending != ENDING_CLOSED || c->has_stalled || is_working(c, c->ended_at) ||
                  c->ended_at < usec_add(c->accepted_at, MODEL_PROMPT_USEC);
     }
-    return count > 3;
+
+    /* QUEUES, "Dead letters": after its attempts, it "leaves the queue as a dead letter". */
+    return count > 3 || (g->attempt_max > 0 && count >= g->attempt_max);
 }
 
 static bool has_reader_at(const struct group *g, const struct message *msg, usec_t at)
@@ -109,7 +115,8 @@ static uint64_t held_max(const struct model *m, const struct group *g, usec_t at
 static bool is_finished(const struct group *g, const struct message *msg)
 {
     array_each (d, msg->deliveries)
-        if (d->group == g && (d->line->qos != 1 || d->acknowledged_at != USEC_NEVER))
+        if (d->group == g && !d->is_returned &&
+            (d->line->qos != 1 || d->acknowledged_at != USEC_NEVER))
             return true;
     return false;
 }
@@ -148,7 +155,7 @@ static void check_due(struct model *m, const struct group *g, const struct messa
     /* QUEUES, "Reading": "A reader with QoS 0 empties the queue if no session subscribes with QoS 1." */
     bool may_be_emptied = is_queue(g) && has_member_with_qos(g, 0, (struct span){0, last->at});
     if (may_be_emptied || may_have_expired(msg, last->at) ||
-        may_stay_with_member(g, msg, last->at) || may_wait_after_failures(m, g, msg, last->at))
+        may_stay_with_member(m, g, msg, last->at) || may_wait_after_failures(m, g, msg, last->at))
         return;
     if (*held_count < held_max(m, g, last->at)) {
         ++*held_count;
@@ -194,7 +201,7 @@ static bool is_settled(const struct model *m, const struct delivery *d)
 {
     usec_t done_at = d->line->qos == 0 ? d->line->at : turn_at(d->connection, d->acknowledged_at);
     usec_t at = usec_add(done_at, MODEL_PROMPT_USEC);
-    return at < d->connection->ended_at && !d->connection->has_stalled &&
+    return !d->is_returned && at < d->connection->ended_at && !d->connection->has_stalled &&
            is_healthy(m, (struct span){d->message->effect.from, at});
 }
 
@@ -273,13 +280,16 @@ static void check_lanes(struct model *m, const struct group *g)
                 late->line->qos == 0 || late->connection != early->connection ||
                 may_be_overtaken(m, d))
                 continue;
-            const char *kind = early->line->qos > late->line->qos
-                                   ? "order: group, QoS 1 passes QoS 2"
-                                   : "order: group";
+            const char *kind =
+                early->line->qos > late->line->qos || d->line->qos > before->line->qos
+                    ? "order: group, QoS 1 passes QoS 2"
+                    : "order: group";
             if (d->line->dup && before->line->qos == 2)
                 kind = "order: group, QoS 2 passes a returned job";
             if (is_too_large_for_a_member(g, early))
                 kind = "order: group, too large for a member";
+
+            m->focus.message = early;
 
             /* An abandoned CONNECT would have ended the connection of the member that is passed. */
             m->focus.group = d->connection->accepted_at <= early->effect.from ? NULL : g;
@@ -296,7 +306,7 @@ void check_groups(struct model *m)
         array_each (msg, m->messages) {
             if (!filter_matches(g->filter, msg->topic->name))
                 continue;
-            m->focus = (struct focus){.topic = msg->topic, .group = g};
+            m->focus = (struct focus){.topic = msg->topic, .group = g, .message = msg};
             check_due(m, g, msg, &held_count);
             check_visitors(m, g, msg);
             check_repetitions(m, g, msg);

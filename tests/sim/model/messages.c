@@ -35,12 +35,13 @@ bool may_be_late(const struct model *m, const struct message *msg)
 bool is_left_behind(const struct model *m, const struct message *msg)
 {
     const struct connection *c = msg->connection, *next = c->next;
-    const struct fault *f = only_fault(m, (struct span){msg->line->at, next_quiet(m, c->ended_at)});
-    if (!f || !fault_is(f, "pause") || !next || is_will(msg) || msg->line->retain)
+    while (next && next->accepted_at == USEC_NEVER)
+        next = next->next;
+    if (!next || is_will(msg) || msg->line->retain)
         return false;
 
-    bool is_unread = f->line->nodes == 1u << (c->connect->node - 1) && f->line->at < msg->line->at;
-    return is_unread && usec_add(c->accepted_at, MODEL_PROMPT_USEC) < f->line->at &&
+    const struct fault *f = only_hang(m, c->connect->node, msg->line->at);
+    return f && usec_add(c->accepted_at, MODEL_PROMPT_USEC) < f->line->at &&
            usec_add(next->accepted_at, MODEL_PROMPT_USEC) < f->ended_at;
 }
 
@@ -88,11 +89,13 @@ static void will_derive(const struct model *m, struct message *will)
     struct span end = end_at_broker(m, c);
     usec_t delay = usec_min(will->line->delay, c->connect->expiry) * USEC_SEC;
 
-    /* A Clean Start ends the session, and so the delay. */
+    /* A Clean Start or the operator ends the session, and so the delay. */
     usec_t from = usec_add(end.from, usec_until(USEC_SEC, delay));
     for (const struct connection *later = next; later; later = later->next)
         if (later->connect->clean || !later->session || !later->is_present)
             from = usec_min(from, usec_max(end.from, later->connect->at));
+    struct span onward = {end.from, USEC_NEVER};
+    from = usec_min(from, usec_max(end.from, intervened_at(m, c->client, HISTORY_DELETE, onward)));
     will->effect = (struct span){from, settled_at(m, usec_add(end.until, delay))};
 
     bool is_withdrawn = c->disconnect && c->disconnect->code != DISCONNECT_WITH_WILL;
@@ -106,9 +109,11 @@ static void will_derive(const struct model *m, struct message *will)
     will->is_impossible = from == USEC_NEVER || (c->code != 0 && !c->session) ||
                           (is_calm && (has_returned || (is_withdrawn && is_orderly && c->session)));
 
-    /* GUARANTEES, "The picture of a connected application": when a node stops, the will of a persistent
+    /* GUARANTEES, "The picture of a connected application": at a stop or a drain, the will of a persistent
      * session "waits 30 seconds for the client". */
-    bool may_wait = is_persistent(c) && has_fault_named(m, "stop", life_of(c));
+    struct span served = {c->connect->at, end.until};
+    bool may_wait = is_persistent(c) &&
+                    (has_fault_named(m, "stop", served) || has_fault_named(m, "drain", served));
     will->is_certain = c->session && !is_withdrawn && !may_return && !may_wait &&
                        will->effect.until <= m->ended_at && (will->line->qos > 0 || is_calm);
 }

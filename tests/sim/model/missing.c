@@ -37,11 +37,25 @@ static struct span binding_span(const struct subscription *sub)
     return span;
 }
 
+/* A client may send SUBSCRIBE, UNSUBSCRIBE and SUBSCRIBE at one moment. */
+static bool is_first_for(const struct subscription *sub, const struct topic *topic)
+{
+    array_each (early, sub->connection->client->subscriptions)
+        if (early->line < sub->line && early->line->at == sub->line->at &&
+            filter_matches(early->filter, topic->name))
+            return false;
+    return true;
+}
+
 /* GUARANTEES, "The rule": "A connected client sees no gap", also not behind the retained message that it has
  * got for its only SUBSCRIBE. */
-static bool follows_copy(const struct subscription *sub, const struct message *msg)
+static bool follows_copy(const struct model *m, const struct subscription *sub,
+                         const struct message *msg)
 {
-    if (!msg->line->retain || sub->line->at > msg->effect.until)
+    if (!is_healthy(m, msg->effect)) /* the store may then have taken them in another order */
+        return false;
+    if (!msg->line->retain ||
+        usec_max(sub->line->at, sub->connection->accepted_at) > msg->effect.until)
         return false;
 
     array_each (early, msg->topic->messages) {
@@ -49,32 +63,35 @@ static bool follows_copy(const struct subscription *sub, const struct message *m
             continue;
         array_each (d, early->deliveries)
             if (d->connection == sub->connection && d->asked_at == sub->line->at)
-                return !has_rival(msg, (struct span){early->effect.from, msg->effect.until});
+                return is_first_for(sub, msg->topic) &&
+                       !has_rival(msg, (struct span){early->effect.from, msg->effect.until});
     }
     return false;
 }
 
 /* Tells whether the subscription has certainly begun when the message takes effect. DIFFERENCES, "From
  * mosquitto": it does so "in order with the other packets of its client". */
-static bool has_begun_for(const struct subscription *sub, const struct message *msg)
+static bool has_begun_for(const struct model *m, const struct subscription *sub,
+                          const struct message *msg)
 {
     if (sub->certain.from <= msg->effect.from)
         return true;
     if (sub->certain.from > sub->certain.until || is_will(msg) || msg->send_count > 1)
         return false;
-    return (sub->connection == msg->connection && sub->line < msg->line) || follows_copy(sub, msg);
+    return (sub->connection == msg->connection && sub->line < msg->line) ||
+           follows_copy(m, sub, msg);
 }
 
 /* Returns the subscription that makes the message due with the highest QoS, or NULL. */
-static const struct subscription *demander_of(const struct message *msg, struct subscription **subs,
-                                              size_t count)
+static const struct subscription *demander_of(const struct model *m, const struct message *msg,
+                                              struct subscription **subs, size_t count)
 {
     const struct subscription *best = NULL;
     for (size_t i = 0; i < count; i++) {
         const struct subscription *sub = subs[i];
         bool is_own = sub->connection->client == msg->connection->client;
         if (msg->effect.until <= binding_span(sub).until && !(is_own && sub->line->no_local) &&
-            (!best || sub->line->qos > best->line->qos) && has_begun_for(sub, msg))
+            (!best || sub->line->qos > best->line->qos) && has_begun_for(m, sub, msg))
             best = sub;
     }
     return best;
@@ -140,12 +157,12 @@ static void report_missing(struct model *m, const struct message *msg, const str
                            bool is_qos0, usec_t at)
 {
     const char *kind = is_qos0 ? "missing: QoS 0" : "missing";
-    if (is_will(msg))
-        kind = "missing: will";
-    else if (is_last_word(msg))
+    if (is_last_word(msg))
         kind = "missing: sent before DISCONNECT";
     else if (is_qos0 && has_left_work(s, msg->effect.from))
         kind = "missing: QoS 0, after a busy connection";
+    else if (is_will(msg))
+        kind = "missing: will";
     model_report(m, at, kind, "%s never gets message %u on %s", s->client->name, msg->line->message,
                  msg->topic->name);
 }
@@ -165,14 +182,19 @@ static void check_due(struct model *m, const struct message *msg, const struct s
     if (deadline == USEC_NEVER || may_have_expired(msg, deadline))
         return;
 
+    /* GUARANTEES, "Exceptions": "The operator deletes the session or purges the queue." */
+    if (may_be_purged(m, s->client, (struct span){msg->effect.from, deadline}))
+        return;
+
     /* LIMITS, "Configurable limits": QoS 0 always has a limit. The broker counts what exceeds it. */
     if (is_qos0 && (!is_safe_with_qos0(m, msg, s, deadline) ||
                     dropped_count(s->client, "queue_limit", /*is_qos0=*/true) > 0))
         return;
 
     /* An abandoned CONNECT that had ended the session would also have ended this connection. */
-    bool has_stayed = connection_at(s->client, deadline) == sub->connection;
-    m->focus.client = has_stayed && is_persistent(sub->connection) ? NULL : s->client;
+    m->focus.has_stayed =
+        connection_at(s->client, deadline) == sub->connection && is_persistent(sub->connection);
+    m->focus.message = msg;
 
     if (m->queue_limit != 0 && !is_last_word(msg)) {
         tally->first_missing = tally->missing_count++ == 0 ? msg : tally->first_missing;
@@ -198,7 +220,7 @@ static void check_topic(struct model *m, const struct client *client, const stru
 
     m->focus = (struct focus){.client = client, .topic = topic};
     array_each (msg, topic->messages) {
-        const struct subscription *sub = demander_of(msg, subs.at, subs.count);
+        const struct subscription *sub = demander_of(m, msg, subs.at, subs.count);
         if (msg->is_certain && sub)
             check_due(m, msg, sub, tally);
     }
@@ -240,9 +262,14 @@ static bool is_cause_possible(const struct model *m, const struct client *client
 {
     struct span when = {usec_until(LOGGED_USEC, drop->at), drop->at};
     if (has_cause(drop, "session_ended"))
-        return may_have_ended(m, client, when) || !is_healthy(m, when);
+        return may_have_ended(m, client, when) || !is_healthy(m, when) ||
+               ejected_at(m, client, when) != USEC_NEVER;
     if (has_cause(drop, "clean_start"))
         return has_asked_for_clean_start(client, drop->at);
+    if (has_cause(drop, "deleted"))
+        return intervened_at(m, client, HISTORY_DELETE, when) != USEC_NEVER;
+    if (has_cause(drop, "purged"))
+        return may_be_purged(m, client, when);
     if (has_cause(drop, "node_failed"))
         return !is_healthy(m, when);
     if (has_cause(drop, "queue_limit"))

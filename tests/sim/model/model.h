@@ -72,6 +72,7 @@ struct client {
     ARRAY(struct session) sessions;
     ARRAY(struct subscription) subscriptions;
     ARRAY(const struct history_line) drops;
+    ARRAY(const struct history_line) interventions; /* of the operator */
 };
 
 /* A PUBLISH, SUBSCRIBE or UNSUBSCRIBE that demands an answer. */
@@ -98,7 +99,8 @@ struct group {
     const char *name;   /* the whole topic filter */
     const char *filter; /* of its messages */
     bool is_ordered;
-    usec_t declared_at; /* of a named queue; USEC_NEVER: it is none */
+    usec_t declared_at;   /* of a named queue; USEC_NEVER: it is none */
+    uint32_t attempt_max; /* 0: no limit */
     ARRAY(struct subscription) members;
 };
 
@@ -128,6 +130,7 @@ struct delivery {
     struct message *message; /* NULL: its payload is empty */
     struct group *group;     /* through which it came, or NULL */
     usec_t acknowledged_at;
+    bool is_returned; /* by that acknowledgement */
     usec_t idle_usec; /* for which its connection had had nothing to read or acknowledge */
     bool may_be_copy; /* of the stored retained message */
     usec_t asked_at;  /* it is such a copy, for a SUBSCRIBE of this time or later; or USEC_NEVER */
@@ -154,6 +157,8 @@ struct model {
         const struct client *client;
         const struct topic *topic;
         const struct group *group;
+        const struct message *message;
+        bool has_stayed; /* the client was connected all the time */
     } focus;
 };
 
@@ -226,10 +231,15 @@ bool is_healthy(const struct model *m, struct span s);
 bool is_concerned(const struct model *m, uint32_t node, struct span s);
 
 /* Notes when each client first vanishes, or gives up a Clean Start, while its CONNECT waits at a node that
- * fails. That also concerns the topics of its wills, and those that it has written in that connection. */
+ * fails or throttles it. That also concerns the topics of its wills, and those that it has written in that
+ * connection. */
 void abandoned_derive(struct model *m);
 
 bool may_still_be_sick(const struct model *m, uint32_t node, usec_t at);
+
+/* The pause of the node at that time, if nothing but such pauses happens until the next quiet moment.
+ * Otherwise NULL. */
+const struct fault *only_hang(const struct model *m, uint32_t node, usec_t at);
 
 /* Its CONNECT has waited unread at a node that hung, and its client closed it only when the node ran again. */
 bool was_closed_after_hang(const struct model *m, const struct connection *c);
@@ -241,6 +251,19 @@ usec_t next_quiet(const struct model *m, usec_t at);
 
 /* By when a packet of that time has taken effect, if it does. */
 usec_t settled_at(const struct model *m, usec_t sent_at);
+
+/* When the operator has made the first request of this kind about the client that may take effect in the
+ * span, or USEC_NEVER. */
+usec_t intervened_at(const struct model *m, const struct client *client, enum history_kind kind,
+                     struct span s);
+
+/* The same for all requests that end a connection. */
+usec_t ejected_at(const struct model *m, const struct client *client, struct span s);
+
+static inline bool may_be_purged(const struct model *m, const struct client *client, struct span s)
+{
+    return intervened_at(m, client, HISTORY_PURGE, s) != USEC_NEVER;
+}
 
 /* ---- sessions.c ---- */
 

@@ -28,10 +28,13 @@ static bool has_prompt_connack(const struct connection *c)
 static bool must_precede(const struct model *m, const struct message *early,
                          const struct message *late)
 {
+    /* LIMITS, "Links that fail": the wills of a node that is cut off are published, even if it "still has
+     * their clients". */
     if (is_will(late))
-        return !is_will(early) && early->connection == late->connection &&
-               early->line->qos == late->line->qos && early->answered_at != USEC_NEVER &&
-               early->send_count == 1;
+        return !is_will(early) &&
+               !is_concerned(m, early->connection->connect->node, early->effect) &&
+               early->connection == late->connection && early->line->qos == late->line->qos &&
+               early->answered_at != USEC_NEVER && early->send_count == 1;
 
     /* GUARANTEES, "The picture of a connected application": "A will comes before the birth of the next
      * connection. The CONNACK waits up to 9 seconds for the will." Only after that time can messages
@@ -58,6 +61,17 @@ static bool may_be_duplicate(const struct model *m, const struct delivery *d)
     return msg->send_count > 1;
 }
 
+/* Its publisher has not waited for the node of the subscriber, so the next message may have passed it. */
+static bool is_clean_at_failed_node(const struct model *m, const struct delivery *d)
+{
+    const struct connection *c = d->connection;
+    const struct span way = {d->message->effect.from, d->line->at};
+    return !is_persistent(c) && is_concerned(m, c->connect->node, way) &&
+           (is_will(d->message) || has_fault_named(m, "pause", way) ||
+            has_fault_named(m, "isolate", way) || has_fault_named(m, "deaf", way) ||
+            has_fault_named(m, "skew", way));
+}
+
 static void report(struct model *m, const struct delivery *d, const struct delivery *before)
 {
     const struct message *early = d->message, *late = before->message;
@@ -69,10 +83,15 @@ static void report(struct model *m, const struct delivery *d, const struct deliv
         kind = was_closed_after_hang(m, early->connection)
                    ? "order: will after birth, closed after a hang"
                    : "order: will without CONNACK after birth";
+    else if (is_will(early) && early->line->qos == 0 && !is_healthy(m, early->effect))
+        kind = "order: will of QoS 0 after birth, failure";
+    else if (is_clean_at_failed_node(m, d))
+        kind = "order: clean session at a node that was away";
     if (is_left_behind(m, early))
         kind = "order: late message";
     if (d->line->dup && may_have_expired(early, before->line->at))
         kind = "order: expired message returns";
+    m->focus.message = early;
     model_report(m, d->line->at, kind, "%s gets message %u on %s after %u", d->line->client,
                  early->line->message, early->topic->name, late->line->message);
 }
@@ -114,10 +133,13 @@ static void check_copy(struct model *m, const struct delivery *copy)
     const char *kind = copy->asked_at < copy->connection->connect->at
                            ? "order: retained copy, previous connection"
                            : "order: retained copy";
-    m->focus = (struct focus){.client = copy->connection->client, .topic = early->topic};
+    m->focus =
+        (struct focus){.client = copy->connection->client, .topic = early->topic, .message = early};
     array_each (late, early->topic->messages) {
         if (late->line <= early->line || !late->line->retain || !is_stored_before(early, late))
             continue;
+        if (early->connection == late->connection && !is_healthy(m, early->effect))
+            kind = "old retained message: two of one connection";
         array_each (d, late->deliveries)
             if (d->connection == copy->connection && d->line < copy->line &&
                 d->line->qos == copy->line->qos)

@@ -176,8 +176,10 @@ static void read_acknowledge(struct model *m, struct connection *c, const struct
 {
     struct reader *reader = container_of(c, struct reader, connection);
     struct delivery *d = find(m, UNACKED, line->connection, line->message);
-    if (d && d->acknowledged_at == USEC_NEVER)
+    if (d && d->acknowledged_at == USEC_NEVER) {
         d->acknowledged_at = line->at;
+        d->is_returned = line->code >= 0x80;
+    }
     reader->unacknowledged_count -= reader->unacknowledged_count > 0;
     reader->busy_at = line->at;
 }
@@ -280,6 +282,8 @@ static void read_queue(struct model *m, const struct history_line *line)
     struct group *queue = group_ensure(m, line->name);
     queue->declared_at = line->at;
     queue->filter = line->topic;
+    queue->is_ordered = line->limit == 1;
+    queue->attempt_max = line->count;
     array_each (sub, queue->members)
         sub->filter = line->topic;
 }
@@ -309,6 +313,9 @@ static void read_line(struct model *m, const struct history_line *line)
     } else if (line->kind == HISTORY_DROPPED) {
         struct client *client = client_ensure(m, line->client);
         array_add(m, client->drops, line);
+    } else if (line->kind >= HISTORY_KICK && line->kind <= HISTORY_PURGE) {
+        struct client *client = client_ensure(m, line->client);
+        array_add(m, client->interventions, line);
     } else if (line->kind == HISTORY_QUIET) {
         array_add(m, m->quiets, line);
     } else if (line->kind >= HISTORY_READY && line->kind <= HISTORY_VOTERS) {

@@ -104,11 +104,21 @@ static bool may_be_unread(const struct message *msg)
     return is_last_word(msg) && msg->deliveries.count == 0;
 }
 
+/* NULL: the topic was never cleared. */
+static const struct message *last_clear(const struct state *s)
+{
+    const struct message *last = NULL;
+    array_each (msg, s->topic->messages)
+        if (is_write(msg, s->at) && msg->line->size == 0)
+            last = msg;
+    return last;
+}
+
 /* The circumstances of a topic whose store has `stored`, while `newer` looks like the last message. */
 static void describe(const struct model *m, const struct state *s, const struct message *newer,
                      const char *rule, char kind[CHECK_KIND_MAX])
 {
-    const struct message *old = s->stored;
+    const struct message *old = s->stored ? s->stored : last_clear(s);
     const char *what = "";
     if (newer && may_be_unread(newer))
         what = ": sent before DISCONNECT";
@@ -117,8 +127,7 @@ static void describe(const struct model *m, const struct state *s, const struct 
     else if (old && was_closed_after_hang(m, old->connection) && !old->connection->session)
         what = ": closed after a hang";
     else if (old && !old->connection->session)
-        what = has_fault_named(m, "lossy", old->effect) ? ": connection without CONNACK, lossy node"
-                                                        : ": connection without CONNACK";
+        what = ": connection without CONNACK";
     else if (old && is_will(old))
         what = ": will";
     else if (old && newer && old->connection == newer->connection && !is_will(newer) &&
@@ -135,16 +144,6 @@ static void describe(const struct model *m, const struct state *s, const struct 
     snprintf(kind, CHECK_KIND_MAX, "%s%s", rule, what);
 }
 
-/* NULL: the topic was never cleared. */
-static const struct message *last_clear(const struct state *s)
-{
-    const struct message *last = NULL;
-    array_each (msg, s->topic->messages)
-        if (is_write(msg, s->at) && msg->line->size == 0)
-            last = msg;
-    return last;
-}
-
 static bool check_store(struct model *m, const struct state *s)
 {
     const struct message *newer = replacement_of(m, s, s->stored ? s->stored : last_clear(s));
@@ -153,6 +152,7 @@ static bool check_store(struct model *m, const struct state *s)
         return true;
 
     describe(m, s, newer, "old retained message", kind);
+    m->focus.message = s->stored ? s->stored : newer;
     model_report(m, s->at, kind, "%s has message %u, although %u came later", s->topic->name,
                  number_of(s->stored), newer->line->message);
     return false;
@@ -192,7 +192,7 @@ static bool may_be_hidden(const struct model *m, const struct state *s, const st
         if (is_persistent(c) && msg->line->size > COMPARED_BYTES_MAX)
             return true;
     }
-    return m->queue_limit != 0;
+    return m->queue_limit != 0 || may_be_purged(m, c->client, (struct span){0, s->at});
 }
 
 static bool may_be_half_cleared(const struct model *m, const struct state *s)
@@ -239,6 +239,7 @@ static void check_picture(struct model *m, const struct state *s, const struct c
     char kind[CHECK_KIND_MAX];
     if (last ? last->message == s->stored : !s->stored)
         return;
+    m->focus.message = s->stored;
     if (may_be_hidden(m, s, c, sub) || may_be_half_done(m, s->stored) || may_be_half_cleared(m, s))
         return;
 

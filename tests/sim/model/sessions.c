@@ -46,14 +46,15 @@ static usec_t first_doubt(const struct model *m, const struct connection *c)
     if (c->has_stalled || has_rival_before(c))
         return c->connect->at;
 
+    usec_t ejected = usec_max(ejected_at(m, c->client, life_of(c)), c->connect->at);
     array_each (f, m->faults) {
         usec_t at = usec_max(f->line->at, c->connect->at);
         if (f->line->nodes == 0 || !span_has(fault_span(m, f), c->ended_at))
             continue;
         if (is_concerned(m, c->connect->node, (struct span){at, at}))
-            return at;
+            return usec_min(at, ejected);
     }
-    return USEC_NEVER;
+    return ejected;
 }
 
 struct span end_at_broker(const struct model *m, const struct connection *c)
@@ -117,6 +118,10 @@ static struct span end_of_session(const struct model *m, const struct connection
         end.from = usec_min(end.from, c->connect->clean ? c->connect->at : own.from);
         end.until = usec_max(end.until, own.until);
     }
+
+    /* GUARANTEES, "Exceptions": "The operator deletes the session or purges the queue." */
+    struct span onward = {last->connect->at, USEC_NEVER};
+    end.from = usec_min(end.from, intervened_at(m, last->client, HISTORY_DELETE, onward));
     return end;
 }
 

@@ -69,6 +69,15 @@ static bool is_behind_change(const struct delivery *d)
     return false;
 }
 
+static bool has_open_unsubscribe(const struct delivery *d)
+{
+    array_each (r, d->connection->requests)
+        if (r->line->kind == HISTORY_UNSUBSCRIBE && r->line->topic == d->group->name &&
+            span_has((struct span){r->line->at, r->answered_at}, d->line->at))
+            return true;
+    return false;
+}
+
 /* With overlapping subscriptions, each option may come from another one. */
 static void check_subscription(struct model *m, const struct delivery *d)
 {
@@ -95,6 +104,10 @@ static void check_subscription(struct model *m, const struct delivery *d)
     if (!is_right && d->may_be_copy && d->line->qos == 0 && is_behind_change(d))
         REPORT(m, d, "after UNSUBSCRIBE: retained copy",
                "for a subscription that it has ended or changed");
+    else if (!has_sub && d->may_be_copy && d->line->retain && is_behind_change(d))
+        REPORT(m, d, "after UNSUBSCRIBE: retained message", "for a subscription that it has ended");
+    else if (!has_sub && d->group && has_open_unsubscribe(d))
+        REPORT(m, d, "not subscribed: group, second UNSUBSCRIBE", "behind an UNSUBACK");
     else if (!has_sub)
         REPORT(m, d,
                d->group && d->line->qos == 0 ? "not subscribed: group, QoS 0" : "not subscribed",
@@ -143,8 +156,14 @@ static void check_effect(struct model *m, const struct delivery *d)
     if (!is_will(msg)) {
         if (msg->is_impossible)
             REPORT(m, d, "refused but delivered", "which was refused");
+        else if (msg->send_count == 1 && is_left_behind(m, msg))
+            REPORT(m, d, "late message", "which its publisher has left at a node that hung");
     } else if (msg->is_impossible && c->disconnect) {
         REPORT(m, d, "false will: after DISCONNECT", "the will of a client that said DISCONNECT");
+    } else if (!c->session &&
+               intervened_at(m, c->client, HISTORY_DELETE, life_of(c)) != USEC_NEVER) {
+        if (msg->is_impossible)
+            REPORT(m, d, "false will: refused, as its session is deleted", "which had no CONNACK");
     } else if (msg->is_impossible || d->line->at < msg->effect.from) {
         REPORT(m, d, "false will", "the will of a client that is connected, or was back in time");
     }
@@ -170,7 +189,10 @@ static bool is_queued_before(const struct delivery *copy)
         if (is_will(copy->message) && d->line < copy->line && d->line->qos > 0 &&
             !d->line->retain && is_persistent(d->connection))
             return true;
-    return copy->message->answered_at < copy->line->at;
+
+    /* The node looks into the queue a second after the PUBLISH. */
+    return copy->message->answered_at <
+           usec_min(copy->line->at, copy->message->line->at + USEC_SEC);
 }
 
 static void check_repetition(struct model *m, const struct delivery *d,
@@ -223,7 +245,8 @@ void check_unwanted(struct model *m)
 {
     array_each (msg, m->messages)
         array_each (d, msg->deliveries) {
-            m->focus = (struct focus){.client = d->connection->client, .topic = msg->topic};
+            m->focus = (struct focus){
+                .client = d->connection->client, .topic = msg->topic, .message = msg};
             check_effect(m, d);
             check_subscription(m, d);
             check_unsubscribed(m, d);

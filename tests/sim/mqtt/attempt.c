@@ -60,7 +60,8 @@ static void crash_report(int errors, int status, struct attempt_output output, s
     *f = (struct check_finding){.count = 1};
     bool is_deliberate = WIFEXITED(status) && WEXITSTATUS(status) == PLAY_FAILED;
     bool has_hung = WIFSIGNALED(status) && WTERMSIG(status) == SIGXCPU;
-    out->event_count = (has_hung ? PROCESSOR_SECONDS_MAX : 1) * EVENTS_PER_SECOND;
+    if (out->event_count == 0)
+        out->event_count = (has_hung ? PROCESSOR_SECONDS_MAX : 1) * EVENTS_PER_SECOND;
     snprintf(f->kind, sizeof f->kind, "%s%.80s", is_deliberate ? "" : "crash: ", why);
     str_copy(f->text, sizeof f->text, str_of(why));
 }

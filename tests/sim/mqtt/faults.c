@@ -33,14 +33,16 @@ static uint32_t nodes_of(const struct action *a)
 
 static bool is_on_path(const struct action *a, uint32_t from, uint32_t to)
 {
-    if (a->kind == ACTION_CUT_ALL || a->kind == ACTION_LOSS_ALL)
+    if (a->kind == ACTION_CUT_ALL || a->kind == ACTION_LOSS_ALL || a->kind == ACTION_SKEW)
         return true;
     if (a->kind == ACTION_ISOLATE || a->kind == ACTION_DEAF || a->kind == ACTION_LOSSY)
         return to == a->node || (from == a->node && a->kind != ACTION_DEAF);
 
     bool has_both_ways = a->pick % 2 == 0;
+    if (a->peer == a->node && has_both_ways)
+        return from == a->node || to == a->node;
     if (a->peer == a->node)
-        return from == a->node || (has_both_ways && to == a->node);
+        return a->node == (a->pick / 16 % 2 == 0 ? from : to);
     return (from == a->node && to == a->peer) ||
            (has_both_ways && from == a->peer && to == a->node);
 }
@@ -55,6 +57,8 @@ static void path_impair(struct sys_path *path, const struct action *a)
         path->loss_ppm = level * level * 7000;
     else if (a->kind == ACTION_DELAY)
         path->delay += (4 * USEC_MSEC) << level;
+    else if (a->kind == ACTION_SKEW)
+        path->skew = level * 50 * USEC_MSEC;
     else if (a->kind == ACTION_NARROW)
         path->bytes_per_sec = UINT64_C(8192) << level;
     else if (a->kind == ACTION_SMALL_PACKETS)
@@ -92,12 +96,13 @@ void faults_init(void)
     paths_derive();
 }
 
-bool faults_refuse_cast(void)
+bool faults_strike(enum action_kind kind)
 {
     static uint64_t count;
+    uint64_t steps = kind == ACTION_FULL_LANES ? 8 : 64;
     list_each_item (f, &actives, struct active, link)
-        if (f->action->kind == ACTION_FULL_LANES)
-            return hash_u64(f->action->pick + ++count) % 8 <= f->action->pick % 8;
+        if (f->action->kind == kind)
+            return hash_u64(f->action->pick + ++count) % steps <= f->action->pick % 8;
     return false;
 }
 
@@ -111,17 +116,19 @@ static bool ends_process(const struct action *a)
 
 static void host_derive(struct sys_host *host)
 {
-    bool must_rest = false;
+    bool must_rest = false, is_drained = false;
     host->disk_extra_usec = 0;
     list_each_item (f, &actives, struct active, link) {
         if (!(nodes_of(f->action) >> host->index & 1))
             continue;
         must_rest |= ends_process(f->action);
+        is_drained |= f->action->kind == ACTION_DRAIN;
         if (f->action->kind == ACTION_SLOW_DISK)
             host->disk_extra_usec = (20 * USEC_MSEC) << f->action->pick % 6;
     }
     if (!must_rest && !host->process)
         node_start(host->index);
+    operator_drain_set(host->index, is_drained);
 }
 
 static void host_strike(struct sys_host *host, const struct action *a)
@@ -137,6 +144,9 @@ static void host_strike(struct sys_host *host, const struct action *a)
         host->paused_until = usec_max(host->paused_until, until);
     else if (a->kind == ACTION_DISK_HANGS)
         host->disk_hangs_until = usec_max(host->disk_hangs_until, until);
+    else if (a->kind == ACTION_CLOG)
+        for (uint32_t peer = 0; peer < play.settings->node_count; peer++)
+            sys_connections_clog(host->index, peer, a->duration);
 }
 
 static void all_derive(void)

@@ -10,7 +10,8 @@
 #include "sim/mqtt/simulation.h"
 #include "stores/core/stores_priv.h"
 
-#define LOOK_AGAIN_USEC (700 * USEC_MSEC)
+#define LOOK_AGAIN_USEC (130 * USEC_MSEC)
+#define LOOK_COUNT 6
 
 /* The first thing that a look has found. */
 static struct {
@@ -82,22 +83,28 @@ static void look(struct node *n)
             rows_check(n->stores, r);
 }
 
-static void on_second_look(void *arg, usec_t now)
-{
-    (void)now;
-    look(arg);
-    if (found.what)
-        play_fail("left over: %s\n%llu of them", found.what, (unsigned long long)found.count);
-}
+struct looks {
+    struct net_timer timer;
+    struct node *node;
+    unsigned count;
+};
 
-/* The figures that a node publishes about itself may be on their way at the first look. */
-void leftovers_check(struct node *n)
+static void on_look(void *arg, usec_t now)
 {
-    look(n);
+    struct looks *looks = arg;
+    look(looks->node);
     if (!found.what)
         return;
+    if (++looks->count == LOOK_COUNT)
+        play_fail("left over: %s\n%llu of them", found.what, (unsigned long long)found.count);
+    net_timer_set(node_loop(looks->node), &looks->timer, now + LOOK_AGAIN_USEC);
+}
 
-    struct net_timer *timer = mem_new(sizeof *timer);
-    net_timer_init(timer, on_second_look, n);
-    net_timer_set(node_loop(n), timer, net_loop_now(node_loop(n)) + LOOK_AGAIN_USEC);
+/* The figures that a node publishes about itself may be on their way at a look, and so may a heartbeat. */
+void leftovers_check(struct node *n)
+{
+    struct looks *looks = mem_new(sizeof *looks);
+    looks->node = n;
+    net_timer_init(&looks->timer, on_look, looks);
+    on_look(looks, net_loop_now(node_loop(n)));
 }

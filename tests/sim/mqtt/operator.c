@@ -1,71 +1,12 @@
-/* The operator, who uses the admin API.  SPDX-License-Identifier: Apache-2.0 */
-#include <errno.h>
+/* What the operator does with the cluster and its ranges.  SPDX-License-Identifier: Apache-2.0 */
 #include <jansson.h>
-#include <stdlib.h>
 
-#include "base/mem.h"
+#include "sim/mqtt/call.h"
 #include "sim/mqtt/simulation.h"
 
-#define TARGET_MAX 256
 #define STORE_COUNT 4 /* that of the accounts may be founded some seconds after the others */
 
-struct call {
-    struct sys_event changed;
-    struct sys_socket *socket;
-    struct buf request, response;
-    const struct action *action;
-    uint32_t node, status;
-    bool wants_failure; /* otherwise `done` runs only after status 200 */
-    void (*done)(const struct call *call, struct str body); /* may be NULL */
-};
-
-static unsigned open_call_count;
 static bool has_replicas, has_queue, has_few_indexes;
-
-static void call_finish(struct call *call)
-{
-    const struct buf *r = &call->response;
-    const uint8_t *gap = r->n > 0 ? memmem(r->p, r->n, "\r\n\r\n", 4) : NULL;
-    call->status = gap ? (uint32_t)strtoul((const char *)r->p + strlen("HTTP/1.1 "), NULL, 10) : 0;
-    if (gap && call->done && (call->status == 200 || call->wants_failure))
-        call->done(call, str_view(gap, (size_t)(r->p + r->n - gap)));
-
-    sys_socket_close(call->socket, SYS_CLOSE_ORDERLY);
-    buf_deinit(&call->request);
-    buf_deinit(&call->response);
-    mem_free(call);
-    open_call_count--;
-}
-
-static void on_changed(struct sys_event *event)
-{
-    struct call *call = container_of(event, struct call, changed);
-    const size_t step = 4096;
-    if (sys_socket_is_open(call->socket)) {
-        sys_socket_write(call->socket, buf_str(&call->request));
-        call->request.n = 0;
-    }
-
-    ssize_t n;
-    while ((n = sys_socket_read(call->socket, buf_reserve(&call->response, step), step)) > 0)
-        call->response.n += (size_t)n;
-    if (n != -EAGAIN)
-        call_finish(call);
-}
-
-static struct call *call_start(uint32_t node, const char *request, const char *body)
-{
-    struct call *call = mem_new(sizeof *call);
-    call->changed.fn = on_changed;
-    call->node = node;
-    call->socket = sys_socket_connect(CLIENT_HOST, node, API_PORT, &call->changed);
-    buf_printf(&call->request,
-               "%s HTTP/1.1\r\nHost: 10.0.0.%u\r\nAuthorization: Bearer " API_TOKEN "\r\n"
-               "Connection: close\r\nContent-Length: %zu\r\n\r\n%s",
-               request, node + 1, strlen(body), body);
-    open_call_count++;
-    return call;
-}
 
 /* ---- the start ---- */
 
@@ -92,7 +33,7 @@ static void on_replicas(const struct call *call, struct str body)
 
 bool operator_sees_replicas(void)
 {
-    if (!has_replicas && open_call_count == 0)
+    if (!has_replicas && !call_is_any_open())
         call_start(0, "GET /store/ranges", "")->done = on_replicas;
     return has_replicas;
 }
@@ -101,27 +42,35 @@ static void on_queue(const struct call *call, struct str body)
 {
     (void)call, (void)body;
     has_queue = true;
-    play_record((struct history_line){
-        .kind = HISTORY_QUEUE, .name = "$queue/" QUEUE_NAME, .topic = JOB_FILTER});
+    play_record((struct history_line){.kind = HISTORY_QUEUE,
+                                      .name = "$queue/" QUEUE_NAME,
+                                      .topic = JOB_FILTER,
+                                      .limit = play.settings->has_single_reader,
+                                      .count = play.settings->attempt_max});
 }
 
 bool operator_has_queue(void)
 {
     const char *request = "PUT /queue/named?tenant_id=default&create=if-missing&name=" QUEUE_NAME;
-    if (!has_queue && open_call_count == 0)
-        call_start(0, request, "{\"filter\":[\"" JOB_FILTER "\"]}")->done = on_queue;
+    char body[CALL_TARGET_MAX];
+    snprintf(body, sizeof body,
+             "{\"filter\": [\"" JOB_FILTER "\"], \"singleReader\": %s, \"attempts\": %u}",
+             play.settings->has_single_reader ? "true" : "false", play.settings->attempt_max);
+    if (!has_queue && !call_is_any_open())
+        call_start(0, request, body)->done = on_queue;
     return has_queue;
 }
 
 void operator_removes_queue(void)
 {
     (void)call_start(0, "DELETE /queue/named?tenant_id=default&name=" QUEUE_NAME, "");
+    (void)call_start(0, "DELETE /queue/named?tenant_id=default&name=dead", "");
 }
 
 static struct call *rules_put(uint32_t node, const char *store, const char *balancer,
                               const char *rules)
 {
-    char request[TARGET_MAX];
+    char request[CALL_TARGET_MAX];
     snprintf(request, sizeof request,
              "PUT /store/balancer/rules?store_name=%s&balancer_factory_class=%s", store, balancer);
     return call_start(node, request, rules);
@@ -135,7 +84,7 @@ static void on_few_indexes(const struct call *call, struct str body)
 
 bool operator_has_few_indexes(void)
 {
-    if (!has_few_indexes && open_call_count == 0)
+    if (!has_few_indexes && !call_is_any_open())
         rules_put(0, "dist.worker", "ReplicaCntBalancer", "{\"learnersPerRange\":0}")->done =
             on_few_indexes;
     return has_few_indexes;
@@ -146,8 +95,9 @@ bool operator_has_few_indexes(void)
 static void on_ready(const struct call *call, struct str body)
 {
     (void)body;
-    play_record(
-        (struct history_line){.kind = HISTORY_READY, .node = call->node + 1, .code = call->status});
+    if (call->status != 0)
+        play_record((struct history_line){
+            .kind = HISTORY_READY, .node = call->node + 1, .code = call->status});
 }
 
 static void on_status(const struct call *call, struct str body)
@@ -177,6 +127,45 @@ static void inspect(uint32_t node)
     ready->wants_failure = true;
     call_start(node, "GET /status", "")->done = on_status;
     call_start(node, "GET /store/ranges", "")->done = on_voters;
+}
+
+/* ---- a drain ---- */
+
+static struct drain {
+    struct sys_event next;
+    bool is_wanted, has_asked_for;
+    bool is_asking, is_unsure; /* the last request has no answer yet, or has failed */
+} drains[NODE_MAX];
+
+/* Each node gets one request at a time, so that the last wish is the one that stays. */
+static void on_drain_answer(const struct call *call, struct str body)
+{
+    struct drain *d = &drains[call->node];
+    (void)body;
+    d->is_asking = false;
+    d->is_unsure = call->status != 200;
+    sys_event_set(&d->next, sys_now() + (d->is_unsure ? USEC_SEC : 0));
+}
+
+static void on_drain_next(struct sys_event *event)
+{
+    struct drain *d = container_of(event, struct drain, next);
+    if (d->is_asking || (d->has_asked_for == d->is_wanted && !d->is_unsure))
+        return;
+
+    struct call *call =
+        call_start((uint32_t)(d - drains), d->is_wanted ? "PUT /drain" : "DELETE /drain", "");
+    call->done = on_drain_answer;
+    call->wants_failure = true;
+    d->is_asking = true;
+    d->has_asked_for = d->is_wanted;
+}
+
+void operator_drain_set(uint32_t node, bool is_wanted)
+{
+    drains[node].is_wanted = is_wanted;
+    drains[node].next.fn = on_drain_next;
+    sys_event_set(&drains[node].next, sys_now());
 }
 
 /* ---- ranges ---- */
@@ -211,7 +200,7 @@ static void on_ranges(const struct call *call, struct str body)
     const char *voter = json_string_value(pick_from(voters_of(range), a->pick >> 16));
 
     if (id && voter) {
-        char request[TARGET_MAX];
+        char request[CALL_TARGET_MAX];
         bool is_transfer = a->kind == ACTION_TRANSFER;
         snprintf(request, sizeof request, "PUT /store/range/%s?store_name=%s&range_id=%s%s%s",
                  action_name(a->kind), store_of(a), id, is_transfer ? "&node_id=" : "",
@@ -225,7 +214,7 @@ static void on_ranges(const struct call *call, struct str body)
 
 static void range_change(const struct action *a)
 {
-    char request[TARGET_MAX];
+    char request[CALL_TARGET_MAX];
     snprintf(request, sizeof request, "GET /store/ranges?store_name=%s", store_of(a));
     struct call *call = call_start(a->node, request, "");
     call->action = a;
@@ -255,8 +244,10 @@ void operator_act(const struct action *a)
         clock_set(a);
     else if (a->kind == ACTION_MERGE)
         merging_switch(a);
-    else if (a->kind != ACTION_INSPECT)
+    else if (a->kind == ACTION_SPLIT || a->kind == ACTION_TRANSFER)
         range_change(a);
+    else if (a->kind != ACTION_INSPECT)
+        helpdesk_act(a);
     else
         for (uint32_t node = 0; node < play.settings->node_count; node++)
             inspect(node);

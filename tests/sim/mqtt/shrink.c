@@ -137,6 +137,7 @@ static void settings_simplify(struct shrinker *k)
 {
     TRY_SETTING(k, tiny_percent, 0);
     TRY_SETTING(k, preemption_ppm, 0);
+    TRY_SETTING(k, has_long_turns, false);
     TRY_SETTING(k, jitter_usec, 0);
     TRY_SETTING(k, loop_count, 1);
     TRY_SETTING(k, has_wrong_clocks, false);

@@ -31,12 +31,19 @@ void leftovers_check(struct node *n);
 void faults_init(void);
 void fault_begin(const struct action *a);
 
-/* Tells whether the lane for the next bulk cast is full. */
-bool faults_refuse_cast(void);
+/* Tells whether a fault of this kind, which hits only a part of them, hits the next cast or reply. */
+bool faults_strike(enum action_kind kind);
 
-/* ---- operator.c: requests to the admin API ---- */
+/* ---- helpdesk.c ---- */
+
+void helpdesk_act(const struct action *a);
+
+/* ---- operator.c ---- */
 
 void operator_act(const struct action *a);
+
+/* Asks the node until it has agreed. */
+void operator_drain_set(uint32_t node, bool is_wanted);
 
 /* Tells whether each store has all its voters, and asks again if not. */
 bool operator_sees_replicas(void);

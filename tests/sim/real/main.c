@@ -175,8 +175,10 @@ static void settings_fit(struct settings *s, uint32_t node_count)
     s->node_count = node_count;
     s->tiny_percent = 0;
     for (struct profile *p = s->client; p < s->client + s->client_count; p++)
-        if (p->group && str_has_prefix(str_of(p->group), STR("$queue/")))
+        if (p->group && str_has_prefix(str_of(p->group), STR("$queue/"))) {
             p->group = "$share/g/" JOB_FILTER;
+            p->refusal_percent = 0;
+        }
 }
 
 static bool address_parse(const char *text, struct sockaddr_in *out)

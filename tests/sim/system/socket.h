@@ -20,6 +20,7 @@ struct sys_socket {
     struct list in_backlog;
     struct sys_socket *peer; /* NULL until the first packet has arrived there */
     uint32_t delay_permille; /* more than that of its path */
+    uint32_t skew_halvings;  /* of the skew of its path */
     bool is_open;
     bool is_closed;    /* by its owner */
     bool is_forgotten; /* by its kernel, which answers each packet with a reset */

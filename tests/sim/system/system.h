@@ -93,6 +93,7 @@ struct sys_path {
     usec_t delay; /* each connection has between this and twice as much */
     usec_t
         jitter; /* now and then a segment takes up to this much longer, and holds up its connection */
+    usec_t skew;            /* each connection is always late by its own part of this */
     uint32_t loss_ppm;      /* TCP repeats these packets */
     uint64_t bytes_per_sec; /* 0: no limit */
     size_t packet_max;      /* larger packets are lost; 0: no limit */
@@ -106,6 +107,9 @@ struct sys_path *sys_path(unsigned from, unsigned to);
 /* One connection from a host to a peer, chosen by `pick`, transmits nothing until then. With `resets`,
  * both ends then get a reset, as when a firewall has forgotten it. */
 void sys_connection_stall(unsigned host, unsigned peer, uint64_t pick, usec_t until, bool resets);
+
+/* Half of the connections between the hosts stall, each direction for its own part of this time. */
+void sys_connections_clog(unsigned host, unsigned peer, usec_t usec);
 
 /* ---- TCP for code that runs in events ---- */
 

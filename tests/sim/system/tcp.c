@@ -14,6 +14,7 @@
 #define UNACKED_BYTES_MAX ((uint64_t)10 * SYS_SEGMENT_BYTES) /* the first window of congestion */
 #define SPLIT_ONE_IN 16                                      /* such a write arrives in two parts */
 #define JITTER_ONE_IN 6
+#define SKEW_HALVINGS_MAX 7
 #define FIRST_PORT 30000u
 
 enum segment_kind { SEGMENT_OPEN, SEGMENT_ACCEPT, SEGMENT_DATA, SEGMENT_END, SEGMENT_RESET };
@@ -45,6 +46,7 @@ static void segment_add(struct sys_socket *s, enum segment_kind kind, const void
     const struct sys_path *path = sys_path(s->host, s->peer_host);
     usec_t delay = path->delay;
     delay += delay * s->delay_permille / 1000 + rng_below(&s->rng, delay / 4 + 1);
+    delay += path->skew >> s->skew_halvings;
     if (path->jitter > 0 && rng_below(&s->rng, JITTER_ONE_IN) == 0)
         delay += rng_below(&s->rng, path->jitter);
 
@@ -85,6 +87,7 @@ static void connection_init(struct sys_socket *s, unsigned host, uint16_t port)
     s->peer_port = port;
     s->transmit.fn = on_transmit;
     s->delay_permille = (uint32_t)rng_below(&s->rng, 750);
+    s->skew_halvings = (uint32_t)rng_between(&s->rng, 0, SKEW_HALVINGS_MAX);
     list_push_back(&connections, &s->link);
 }
 
@@ -405,5 +408,14 @@ void sys_connection_stall(unsigned host, unsigned peer, uint64_t pick, usec_t un
         s->stalled_until = until + 1;
         s->reset.fn = on_reset;
         sys_event_set(&s->reset, resets ? until : USEC_NEVER);
+    }
+}
+
+void sys_connections_clog(unsigned host, unsigned peer, usec_t usec)
+{
+    list_each_item (s, &connections, struct sys_socket, link) {
+        bool is_meant = is_between(s, host, peer) || is_between(s, peer, host);
+        if (is_meant && rng_below(&s->rng, 2) == 0)
+            s->stalled_until = usec_max(s->stalled_until, sys_now() + rng_below(&s->rng, usec));
     }
 }

@@ -1,0 +1,59 @@
+/* Implements call.h.  SPDX-License-Identifier: Apache-2.0 */
+#include "sim/mqtt/call.h"
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include "base/mem.h"
+
+static unsigned open_call_count;
+
+static void call_finish(struct call *call)
+{
+    const struct buf *r = &call->response;
+    const uint8_t *gap = r->n > 0 ? memmem(r->p, r->n, "\r\n\r\n", 4) : NULL;
+    call->status = gap ? (uint32_t)strtoul((const char *)r->p + strlen("HTTP/1.1 "), NULL, 10) : 0;
+    if (call->done && (call->status == 200 || call->wants_failure))
+        call->done(call, gap ? str_view(gap, (size_t)(r->p + r->n - gap)) : STR(""));
+
+    sys_socket_close(call->socket, SYS_CLOSE_ORDERLY);
+    buf_deinit(&call->request);
+    buf_deinit(&call->response);
+    mem_free(call);
+    open_call_count--;
+}
+
+static void on_changed(struct sys_event *event)
+{
+    struct call *call = container_of(event, struct call, changed);
+    const size_t step = 4096;
+    if (sys_socket_is_open(call->socket)) {
+        sys_socket_write(call->socket, buf_str(&call->request));
+        call->request.n = 0;
+    }
+
+    ssize_t n;
+    while ((n = sys_socket_read(call->socket, buf_reserve(&call->response, step), step)) > 0)
+        call->response.n += (size_t)n;
+    if (n != -EAGAIN)
+        call_finish(call);
+}
+
+struct call *call_start(uint32_t node, const char *request, const char *body)
+{
+    struct call *call = mem_new(sizeof *call);
+    call->changed.fn = on_changed;
+    call->node = node;
+    call->socket = sys_socket_connect(CLIENT_HOST, node, API_PORT, &call->changed);
+    buf_printf(&call->request,
+               "%s HTTP/1.1\r\nHost: 10.0.0.%u\r\nAuthorization: Bearer " API_TOKEN "\r\n"
+               "Connection: close\r\nContent-Length: %zu\r\n\r\n%s",
+               request, node + 1, strlen(body), body);
+    open_call_count++;
+    return call;
+}
+
+bool call_is_any_open(void)
+{
+    return open_call_count > 0;
+}
