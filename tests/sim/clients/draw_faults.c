@@ -28,7 +28,7 @@ static enum action_kind kind_draw(struct drawing *d)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_DISK_HANGS, ACTION_DISK_HANGS,
                            ACTION_SLOW_DISK, ACTION_DELAY, ACTION_DELAY, ACTION_LOSSY, ACTION_CUT,
                            ACTION_CUT, ACTION_SMALL_PACKETS, ACTION_NO_NEW_CONNECTIONS, ACTION_DEAF,
-                           ACTION_POWER);
+                           ACTION_POWER, ACTION_ISOLATE);
     if (draw_percent(d, 50))
         return DRAW_ONE_OF(d, enum action_kind, ACTION_KILL, ACTION_POWER, ACTION_PAUSE,
                            ACTION_PAUSE, ACTION_ISOLATE, ACTION_ISOLATE, ACTION_PAUSE);
