@@ -13,6 +13,7 @@
 
 #define RETURN_USEC (5 * USEC_SEC) /* from the end of a fault until the nodes have noticed */
 #define SESSION_TAKEN_OVER 0x8E
+#define PACKET_TOO_LARGE 0x95
 
 /* LIMITS, "How long a publish waits". */
 #define ANSWER_USEC_MAX_IN_FAILURE (30 * USEC_SEC)
@@ -149,6 +150,11 @@ static void check_end(struct model *m, const struct connection *c)
     /* GUARANTEES, "The rule": "If the queue of a clean session reaches its limit [...] the broker
      * disconnects it with a reason." */
     if (m->queue_limit != 0 && !is_persistent(c) && c->client->drops.count > 0)
+        return;
+
+    /* QUEUES, "Reading": the broker disconnects a single reader at a message "that exceeds its Maximum
+     * Packet Size". */
+    if (c->code == PACKET_TOO_LARGE && c->connect->size != 0 && is_single_reader(c->client))
         return;
 
     /* OPERATE, "A node is sick": "it disconnects clean sessions that subscribe with QoS 1 or 2". */
