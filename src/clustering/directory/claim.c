@@ -424,6 +424,10 @@ void directory_claims_move(struct directory_loop *d)
 void directory_claim(struct directory_loop *d, struct str tenant, struct str client,
                      uint64_t conn_id, bool is_closed, directory_done *done, void *arg)
 {
+    /* A CONNECT may be read in the last turns of a node, and the answer would outlive its connection. */
+    if (d->is_stopped)
+        return;
+
     struct claim *claim = claim_new(d, tenant, client, conn_id);
     claim->is_closed = is_closed;
     claim->caller->done = done;
@@ -449,6 +453,10 @@ uint64_t directory_claim_number(struct directory_loop *d, uint64_t conn_id, uint
 void directory_release(struct directory_loop *d, struct str tenant, struct str client,
                        uint64_t conn_id)
 {
+    /* The stop has ended all claims, and a detach may fail after it. */
+    if (d->is_stopped)
+        return;
+
     struct claim *claim = claim_find(d, conn_id);
     must(claim != NULL && str_eq(claim_tenant(claim), tenant) &&
          str_eq(claim_client(claim), client));

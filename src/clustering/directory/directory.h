@@ -62,7 +62,7 @@ struct directory_conf {
 
 struct directory *directory_new(const struct directory_conf *conf) must_use;
 /* Ends all claims and queries without a callback, as the host is freed next. Call it after the
- * loops have stopped. */
+ * loops have stopped. Later claims and releases do nothing. */
 void directory_stop(struct directory *dir);
 struct directory *directory_free(struct directory *dir);
 

@@ -313,6 +313,13 @@ void stores_stop(struct stores *s)
     }
 }
 
+void stores_forget_requests(struct stores *s)
+{
+    for (unsigned i = 0; s != NULL && i < s->conf.loop_count; i++)
+        list_pop_each (op, &s->client[i].retrying, struct stores_op, retrying)
+            stores_op_free(op);
+}
+
 struct stores *stores_free(struct stores *s)
 {
     if (s == NULL)

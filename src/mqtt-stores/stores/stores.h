@@ -176,6 +176,10 @@ void stores_end_broadcasts(struct stores *s);
  * been freed. NULL is allowed. */
 void stores_stop(struct stores *s);
 
+/* Call it when the host has been freed. Its connections may have begun requests while they ended, and these get
+ * no callback. NULL is allowed. */
+void stores_forget_requests(struct stores *s);
+
 /* Call it after the loops have stopped. */
 struct stores *stores_free(struct stores *s);
 

@@ -226,6 +226,7 @@ struct node *node_free(struct node *n)
     if (n->running_count)
         flush_loop_messages(n);
     n->broker = broker_free(n->broker);
+    stores_forget_requests(n->stores);
     flush_loop_messages(n); /* the last requests of the broker reach the stores */
     stores_free(n->stores);
     net_worker_free(n->worker);

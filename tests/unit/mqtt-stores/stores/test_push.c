@@ -87,6 +87,24 @@ START_TEST(request_after_the_stop_fails_without_the_tables)
 }
 END_TEST
 
+/* A forced stop frees connections that still connect or detach. Their callbacks must not run afterwards. */
+START_TEST(nothing_calls_back_a_host_that_is_gone)
+{
+    struct answer a, late = {0};
+    struct stores_session session = attach(1, false, &a);
+    struct directory_loop *directory = stores_directory(client[1]);
+    stores_stop(stores);
+
+    directory_release(directory, TENANT, CLIENT_ID, /*conn_id=*/1);
+    directory_claim(directory, TENANT, CLIENT_ID, /*conn_id=*/2, false, answer_done, &late);
+    stores_commit(client[1], &session, &(struct stores_commit){0}, answer_done, &late);
+    stores_forget_requests(stores);
+    for (unsigned i = 0; i < 4; i++)
+        turn();
+    ck_assert(!late.is_done);
+}
+END_TEST
+
 TCase *test_case_pushes(void)
 {
     TCase *t = tcase_create("pushes");
@@ -95,5 +113,6 @@ TCase *test_case_pushes(void)
     tcase_add_test(t, overtaken_push_of_qos_0_is_dropped);
     tcase_add_test(t, new_session_ignores_the_numbers_of_the_former_one);
     tcase_add_test(t, request_after_the_stop_fails_without_the_tables);
+    tcase_add_test(t, nothing_calls_back_a_host_that_is_gone);
     return t;
 }
