@@ -417,8 +417,10 @@ static void stored_unsubscribe_done(void *arg, enum outcome outcome)
     if (outcome == OUTCOME_OK)
         stored_sub_gauge_update(item->request->conn, false);
 
-    /* After a failed link, the inbox runs the command again, and then finds no such subscription. */
-    item->is_unknown_to_inbox = outcome == OUTCOME_E_NO_SUB;
+    /* After a failed link, the inbox runs the command again, and then finds no such subscription.
+     * But the request of an operator may have passed a SUBSCRIBE of the client, whose reader must stay. */
+    bool is_by_client = item->request->done == NULL;
+    item->is_unknown_to_inbox = outcome == OUTCOME_E_NO_SUB && is_by_client;
     subscribe_filter_stored(item, result_set(item, broker_result_of(outcome)));
 }
 
