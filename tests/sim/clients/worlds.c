@@ -37,7 +37,7 @@ const struct world worlds[] = {
      .leaving = 2, .moving = 3, .straddling = 25, .direct = 50},
     {"newcomers", "devices subscribe to their commands, while a node is often gone for a moment",
      .weight = 2, .faults = FAULTS_HICCUPS, .bustling = 30, .retained = 30, .silent = 95,
-     .leaving = 2, .moving = 3, .straddling = 25, .direct = 100},
+     .leaving = 2, .moving = 3, .straddling = 25, .direct = 100, .is_threaded = true},
     {"rough", "devices move, and the network loses packets", .weight = 5, .faults = FAULTS_PACKETS,
      .retained = 55, .leaving = 10, .moving = 35, .impatient = 30, .straddling = 20},
     {"rough-workers", "groups and a queue in that network", .weight = 2, .faults = FAULTS_PACKETS,
@@ -121,6 +121,10 @@ static void cluster_draw(struct drawing *d, struct settings *s)
     s->sync_usec = draw_scale(d, 100, 16 * USEC_MSEC);
     s->socket_bytes = DRAW_ONE_OF(d, uint32_t, 32 << 10, 256 << 10, 4 << 20);
     s->preemption_ppm = DRAW_ONE_OF(d, uint32_t, 0, 1000, 5000);
+    if (d->world->is_threaded) {
+        s->loop_count = 3;
+        s->preemption_ppm = 1000;
+    }
     s->batch_delay_ms = DRAW_ONE_OF(d, uint32_t, 20, 20, 0, 2, 60);
     s->queue_limit = draw_percent(d, 8) ? (uint32_t)draw_scale(d, 2, 100) : 0;
     s->tiny_percent = DRAW_ONE_OF(d, uint32_t, 0, 0, 30, 70, 100);
