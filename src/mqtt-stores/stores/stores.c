@@ -315,9 +315,11 @@ void stores_stop(struct stores *s)
 
 void stores_forget_requests(struct stores *s)
 {
+    /* Only its callback can free all of a request, so they stay until the process ends. */
+    static struct list forgotten = {&forgotten, &forgotten};
     for (unsigned i = 0; s != NULL && i < s->conf.loop_count; i++)
         list_pop_each (op, &s->client[i].retrying, struct stores_op, retrying)
-            stores_op_free(op);
+            list_push_back(&forgotten, &op->retrying);
 }
 
 struct stores *stores_free(struct stores *s)
