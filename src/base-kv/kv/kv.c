@@ -3,7 +3,7 @@
  *
  * 1. The order is: kv_new, kv_store_add for each store, kv_start (which opens the replicas), then
  * the loops run.
- * 2. kv_free is called after the loops have stopped. It ends all calls and closes the replicas and
+ * 2. kv_stop is called after the loops have stopped. It ends all calls and closes the replicas and
  * the engine. */
 #include "kv/balance/custom_priv.h"
 #include "kv/host_priv.h"
@@ -301,10 +301,10 @@ static void receive_messages(struct kv *kv)
 }
 
 /* Shuts down in this order: services, replicas, disk jobs, engines, pending calls, memory. */
-struct kv *kv_free(struct kv *kv)
+void kv_stop(struct kv *kv)
 {
-    if (!kv)
-        return NULL;
+    if (!kv || kv->is_stopped)
+        return;
     kv->is_stopping = true;
     for (unsigned i = 0; i < kv->store_count; i++)
         if (kv->store[i]->state)
@@ -330,6 +330,20 @@ struct kv *kv_free(struct kv *kv)
     for (unsigned i = 0; i < kv->loop_count; i++)
         kv_loop_drop_log_waits(&kv->loop[i]);
     kv_client_host_end_calls(kv->clients);
+    kv_drain_deinit(kv);
+    kv_custom_free_all(kv);
+    for (unsigned i = 0; i < kv->loop_count; i++) {
+        kv_peer_deinit(&kv->loop[i]);
+        kv_loop_deinit(&kv->loop[i]);
+    }
+    kv->is_stopped = true;
+}
+
+struct kv *kv_free(struct kv *kv)
+{
+    if (!kv)
+        return NULL;
+    kv_stop(kv);
     for (unsigned i = 0; i < kv->store_count; i++) {
         struct kv_store *s = kv->store[i];
         for (unsigned k = 0; k < kv->loop_count; k++)
@@ -338,12 +352,6 @@ struct kv *kv_free(struct kv *kv)
         mem_free(s);
     }
     kv_client_host_free(kv->clients);
-    kv_drain_deinit(kv);
-    kv_custom_free_all(kv);
-    for (unsigned i = 0; i < kv->loop_count; i++) {
-        kv_peer_deinit(&kv->loop[i]);
-        kv_loop_deinit(&kv->loop[i]);
-    }
     kv_salvage_deinit(kv);
     mem_free(kv->loop);
     return mem_free(kv);

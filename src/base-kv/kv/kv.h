@@ -109,8 +109,11 @@ void kv_hand_over(struct kv *kv, usec_t deadline, void (*done)(void *arg), void 
 /* Like kv_hand_over, and also waits until a quorum without this node has every committed entry. */
 void kv_drain(struct kv *kv, usec_t deadline, void (*done)(void *arg), void *arg);
 
-/* Frees kv. Call it after the loops and the worker have stopped. Pending calls end with
- * OUTCOME_E_STOPPED or OUTCOME_E_UNKNOWN. */
+/* Closes the replicas and the files. Call it after the loops and the worker have stopped. Pending calls end
+ * with OUTCOME_E_STOPPED or OUTCOME_E_UNKNOWN. The stores and their clients stay readable until kv_free. */
+void kv_stop(struct kv *kv);
+
+/* Stops kv unless that is done, and frees it. */
 struct kv *kv_free(struct kv *kv);
 
 /* True if this node is sick, as that loop knows. Call it on that loop. */

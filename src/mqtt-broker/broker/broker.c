@@ -5,6 +5,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/broker.h"
 
+#include "base/capacity.h"
 #include "auth/throttle.h"
 #include "base/err.h"
 #include "base/mem.h"
@@ -56,7 +57,8 @@
 #include "net/pace.h"
 
 #define CLIENT_ID_MAX 65000 /* bytes; with the name of its tenant it is a key of the stores */
-#define OUT_BYTES_MAX ((size_t)1 << 20) /* may wait for one client before deliveries to it stop */
+/* May wait for one client before deliveries to it stop. */
+#define OUT_BYTES_MAX capacity("output of a client", 1 << 20, 2048)
 /* room for one packet and the rest of the input of a turn */
 #define KEEP_BYTES_MAX ((size_t)1 << 20)
 #define CONNECT_USEC_MAX (20 * USEC_SEC)      /* time until CONNECT must have arrived */
@@ -233,13 +235,18 @@ static void loop_init(struct broker *b, unsigned i)
     broker_loop_link_init(l, broker_deliver_from_loop);
 }
 
-static void loop_deinit(struct broker_loop *l)
+/* The end of a subscription reaches its home loop, so all loops do this before any is freed. */
+static void loop_conns_free(struct broker_loop *l)
 {
     auth_http_cache_deinit(&l->http_cache);
     broker_slow_deinit(l);
     broker_member_deinit(l);
     broker_room_deinit(l);
     broker_dispatch_deinit(l);
+}
+
+static void loop_deinit(struct broker_loop *l)
+{
     broker_input_deinit(l);
     broker_will_deinit(l);
     broker_sender_deinit(l);
@@ -369,6 +376,8 @@ struct broker *broker_free(struct broker *b)
     broker_login_sync_stop(b);
     for (size_t i = 0; i < b->listener_count; i++)
         net_listener_free(b->listener[i]->net);
+    for (unsigned i = 0; i < b->loop_count; i++)
+        loop_conns_free(&b->loop[i]);
     for (unsigned i = 0; i < b->loop_count; i++)
         loop_deinit(&b->loop[i]);
     for (size_t i = 0; i < b->listener_count; i++) {

@@ -63,6 +63,7 @@ struct kv {
     struct kv_client_host *clients;
     bool is_started;
     _Atomic bool is_stopping;
+    bool is_stopped;             /* kv_stop has ended */
     _Atomic uint64_t group_last; /* largest group number so far */
     _Atomic uint64_t reserve_bytes, log_budget_bytes;
     _Atomic usec_t saturated_at; /* of the last batch with is_saturated; 0: none */

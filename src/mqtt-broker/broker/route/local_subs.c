@@ -318,10 +318,10 @@ static struct local_subs_message *message_new(struct broker_loop *l, struct brok
 }
 
 /* Sends every message through the home loop, so that a JOIN cannot overtake an earlier LEAVE of the
- * same loop. */
+ * same loop. broker_free has the only thread, and a message would arrive when the broker is gone. */
 static void message_send(struct local_subs_message *m)
 {
-    if (m->from == m->home)
+    if (m->from == m->home || m->from->broker->is_stopping)
         on_home_message(m->home->net, &m->message);
     else
         net_loop_post(m->from->net, m->home->net, &m->message, on_home_message);

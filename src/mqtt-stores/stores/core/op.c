@@ -6,7 +6,7 @@
 #include "base/mem.h"
 #include "stores/core/stores_priv.h"
 
-#define RESEND_USEC (20 * USEC_MSEC) /* delay before a request for a moved range is repeated */
+#define RESEND_USEC (20 * USEC_MSEC) /* delay before a request is repeated */
 
 #define GRACE_TIMEOUTS 5 /* further timeouts that a request waits while there is a quorum */
 
@@ -65,7 +65,7 @@ void stores_op_send_again(struct stores_op *op)
     usec_t now = net_loop_now(op->client->net);
     struct kv_reply empty_reply = {
         .outcome = OUTCOME_E_UNAVAILABLE, .bytes = STR(""), .range_end = STR("")};
-    if (op->client->stores->is_stopping) /* kv is gone */
+    if (op->client->stores->is_stopping) /* no timer fires any more */
         op->end(op, OUTCOME_E_STOPPED, &empty_reply);
     else if (stores_op_is_overdue(op))
         op->end(op, OUTCOME_E_UNAVAILABLE, &empty_reply);
@@ -201,8 +201,6 @@ void stores_op_send(struct stores_op *op)
 
 void stores_hold_after(struct stores_client *c, usec_t time)
 {
-    if (c->stores->is_stopping)
-        return;
     kv_client_hold_after(c->kv[STORES_TABLE_INBOX], time);
 }
 

@@ -192,6 +192,30 @@ static void flush_loop_messages(struct node *n)
             net_loop_turn(n->loop[i], /*sleep_usec_max=*/0);
 }
 
+/* Each part ends its open requests while the parts above it can still take the answers. */
+static void broker_and_stores_free(struct node *n)
+{
+    stores_end_broadcasts(n->stores);
+
+    /* The parts above kv outlive it by some turns, in which a timer such as that of $SYS would use it. */
+    for (unsigned i = 0; i < n->loop_count; i++)
+        net_loop_end_timers(n->loop[i]);
+
+    /* The stores read kv until their end, but a drain must not go on in it. */
+    struct kv *kv = n->kv;
+    kv_stop(kv);
+    n->kv = NULL;
+    stores_stop(n->stores);
+    if (n->running_count)
+        flush_loop_messages(n);
+
+    n->broker = broker_free(n->broker);
+    stores_forget_requests(n->stores);
+    flush_loop_messages(n); /* the last requests of the broker reach the stores */
+    stores_free(n->stores);
+    kv_free(kv);
+}
+
 struct node *node_free(struct node *n)
 {
     if (!n)
@@ -216,19 +240,7 @@ struct node *node_free(struct node *n)
     node_balancers_stop(n);
     auth_http_stop(n->http);
     node_scrub_stop(n);
-    stores_end_broadcasts(n->stores);
-
-    /* The parts above kv outlive it by some turns, in which a timer such as that of $SYS would use it. */
-    for (unsigned i = 0; i < n->loop_count; i++)
-        net_loop_end_timers(n->loop[i]);
-    n->kv = kv_free(n->kv); /* ends open requests and reports this to the broker */
-    stores_stop(n->stores);
-    if (n->running_count)
-        flush_loop_messages(n);
-    n->broker = broker_free(n->broker);
-    stores_forget_requests(n->stores);
-    flush_loop_messages(n); /* the last requests of the broker reach the stores */
-    stores_free(n->stores);
+    broker_and_stores_free(n);
     net_worker_free(n->worker);
     net_worker_free(n->hash_worker);
     node_balancers_free(n);
