@@ -51,10 +51,20 @@ bool stores_are_all_led(const struct stores_client *c)
 
 /* The index has all changes up to the safe time of the dist store, which is 0 while ranges are
  * missing. */
+static usec_t safe_time_of(const struct stores *s)
+{
+    return s->is_stopping ? 0 : kv_safe_time_get(s->store[STORES_TABLE_DIST]);
+}
+
+bool stores_index_is_partial(const struct stores *s)
+{
+    return safe_time_of(s) == 0;
+}
+
 enum stores_index_state stores_index_state_get(const struct stores_client *c)
 {
     const struct stores *s = c->stores;
-    usec_t safe_time = s->is_stopping ? 0 : kv_safe_time_get(s->store[STORES_TABLE_DIST]);
+    usec_t safe_time = safe_time_of(s);
     if (unlikely(net_loop_now(c->net) < s->publishes_held_until))
         return STORES_INDEX_BEHIND;
     if (safe_time == 0)

@@ -72,7 +72,7 @@ struct stores {
     struct stores_conf conf;
     struct directory *directory;
     struct stores_client *client; /* [loop_count] */
-    bool is_stopping;             /* the loops have stopped; kv is freed, but timers still fire */
+    bool is_stopping;             /* the loops and kv have stopped */
     struct kv_store *store[STORES_TABLE_COUNT];
     struct dist_index *index;
     unsigned dist_loop; /* the loop that writes the index and has all ranges of dist */
@@ -110,3 +110,7 @@ static inline uint64_t stores_time(const struct stores_client *c)
 {
     return hlc_of_ms(net_loop_time(c->net) / USEC_MSEC);
 }
+
+/* Unlike stores_index_state_get, it tells the truth while a salvage holds the publishes. A node without an index
+ * would otherwise wait for its new routes to appear there, and so keep the salvage from ending. */
+bool stores_index_is_partial(const struct stores *s);

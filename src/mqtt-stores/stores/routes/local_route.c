@@ -83,7 +83,7 @@ static void on_recheck_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
     struct stores_local_routes *local = &c->local_routes;
-    if (stores_index_state_get(c) != STORES_INDEX_PARTIAL)
+    if (!stores_index_is_partial(c->stores))
         return;
 
     dist_index_walk(c->stores->index, DIST_OWNER_HOST, &local->recheck_at, STEP_FILTERS,

@@ -146,7 +146,7 @@ static void local_route_send(struct route_op *request)
 static void wait_for_index(void *arg, usec_t now)
 {
     struct route_op *request = arg;
-    bool is_partial = stores_index_state_get(request->op.client) == STORES_INDEX_PARTIAL;
+    bool is_partial = stores_index_is_partial(request->op.client->stores);
     if (request->is_overtaken ||
         stores_index_has_route(request->op.client->stores, &request->route) ||
         (is_partial && request->route.kind == DIST_KIND_INBOX))
@@ -193,13 +193,10 @@ static void on_command_reply(struct stores_op *op, enum outcome outcome,
     case DIST_E_NONE:
         if (request->is_add && result == 0)
             wait_for_index(request, net_loop_now(op->client->net));
-        else if (!request->is_add && stores_index_state_get(op->client) == STORES_INDEX_PARTIAL)
+        else if (!request->is_add && stores_index_is_partial(op->client->stores))
             local_route_send(request);
         else
             route_end(request, OUTCOME_OK);
-        break;
-    case DIST_REPLY_MOVED:
-        stores_op_send_again(op);
         break;
     case DIST_E_FULL:
         route_end(request, OUTCOME_E_LIMIT);
