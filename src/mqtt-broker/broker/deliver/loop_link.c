@@ -24,7 +24,6 @@
 #define QOS0_BYTES_MAX                                                                             \
     ((size_t)2 << 20)             /* the batch of one turn is delivered while the next fills */
 #define BUSY_USEC (10 * USEC_SEC) /* a loop counts as busy so long after it has put messages off */
-#define MAILBOX_MAX 65536         /* effectively no limit, as the bytes are limited */
 
 struct broker_batch {
     struct net_mailbox_item item;
@@ -55,7 +54,8 @@ void broker_loop_link_init(struct broker_loop *l, broker_loop_link_receive *rece
     l->deliver.loop_link.receive = receive;
     l->deliver.loop_link.open = mem_new(n * sizeof(struct broker_batch *));
     l->deliver.loop_link.pending_bytes = mem_new(n * sizeof(*l->deliver.loop_link.pending_bytes));
-    l->deliver.loop_link.mailbox = net_mailbox_new(l->net, MAILBOX_MAX, on_batch, l);
+    /* The bytes of the batches are limited, so their number needs no limit. */
+    l->deliver.loop_link.mailbox = net_mailbox_new(l->net, SIZE_MAX, on_batch, l);
     list_init(&l->deliver.loop_link.arrived);
     net_timer_init(&l->deliver.loop_link.timer, on_timer, l);
 }
@@ -218,8 +218,8 @@ void broker_loop_link_flush(struct broker_loop *l)
         struct broker_batch *b = l->deliver.loop_link.open[i];
         if (!b)
             continue;
-        if (net_mailbox_push(l->broker->loop[i].deliver.loop_link.mailbox, l->net, &b->item))
-            continue; /* the batch stays open until the next turn */
+        int r = net_mailbox_push(l->broker->loop[i].deliver.loop_link.mailbox, l->net, &b->item);
+        must(r == 0);
         l->deliver.loop_link.open[i] = NULL;
     }
 }
