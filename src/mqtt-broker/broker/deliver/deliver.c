@@ -9,6 +9,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/deliver_priv.h"
 
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/admit/rights_priv.h"
@@ -20,7 +21,8 @@
 #include "broker/report/report_priv.h"
 #include "broker/report/rates_priv.h"
 
-#define TIMED_RECEIVERS_MIN 16u /* for fewer, reading the clock would cost too much */
+/* For fewer, reading the clock would cost too much. */
+#define TIMED_RECEIVERS_MIN capacity("timed receivers", 16, 1)
 
 /* Messages that a connected client did not get, by reason. */
 struct broker_drops {
@@ -315,8 +317,6 @@ bool broker_deliver_one(struct broker_loop *l, const struct broker_loop_link_sen
     struct broker_conn *to = broker_conn_find(l, send->conn_id);
     if (!to)
         return false;
-    if ((send->flags & BROKER_TARGET_NO_LOCAL) && send->from_conn_id == send->conn_id)
-        return true;
     if (!send->is_retained && mark_delivered(l, send->tenant, send->msg, send->conn_id))
         return true;
     if (!broker_rights_may_read(to, send->msg->topic)) {

@@ -224,8 +224,6 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
                                  size_t count)
 {
     struct broker_inbox_reader *reader = c->deliver.reader;
-    if (!reader || !c->is_open)
-        return;
     for (size_t i = 0; i < count; i++) {
         /* QoS 2 loses nothing by waiting, but may be lost in a client that is not ready for it. */
         if (d[i].qos < 2 && unlikely(session_awaits_suback(c->session))) {
@@ -256,8 +254,6 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
 
 void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq)
 {
-    if (!c->deliver.reader || !c->is_open)
-        return;
     if (next_seq > c->deliver.reader->known_seq)
         c->deliver.reader->known_seq = next_seq;
     if (c->deliver.reader->is_commit_patient)

@@ -273,8 +273,6 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
     if (w->conn && is_failed)
         broker_held_publish_refuse(w->conn);
     if (must_release(w)) {
-        if (is_failed) /* messages behind it are refused from now on */
-            broker_slow_pause_for_refusal(w->conn, w->token);
         release_packet_id(w);
         return;
     }
@@ -302,18 +300,10 @@ void broker_publishing_end(struct broker_publishing *p)
  * the last delivery answers the publisher. */
 static int publish_end(struct broker_publishing *p, uint8_t *out_reason)
 {
-    bool is_failed = broker_result_is_failure(p->result);
-    /* broker_delivery_end chooses between a refusal and the end of the connection. */
-    if (p->waiting || (is_failed && p->token)) {
+    /* broker_delivery_end reports a failure, and chooses between a refusal and the end of the connection. */
+    if (p->waiting || broker_result_is_failure(p->result)) {
         broker_delivery_end(broker_waiting_ensure(p), result_of(p));
         return BROKER_PUBLISH_E_PENDING;
-    }
-    if (is_failed && p->conn)
-        broker_failing_note_unavailable(p->conn, ALARM_REASON_PUBLISH_UNAVAILABLE, p->msg->topic,
-                                        broker_loop_now(p->loop));
-    if (is_failed) {
-        broker_publishing_report(p, EVENT_QOS0_DIST_ERROR + p->msg->qos);
-        broker_publishing_report(p, EVENT_DIST_ERROR);
     }
     *out_reason = broker_result_code(result_of(p));
     return 0;

@@ -37,17 +37,13 @@ enum outcome stores_inbox_outcome(uint8_t outcome)
     return OUTCOME_E_INVALID;
 }
 
-bool stores_inbox_reply_take(struct stores_op *op, const struct kv_reply *kv, enum outcome *outcome,
-                             struct inbox_reply *out)
+enum outcome stores_inbox_reply_take(enum outcome outcome, const struct kv_reply *kv,
+                                     struct inbox_reply *out)
 {
     *out = (struct inbox_reply){0};
-    if (*outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, out))
-        *outcome = OUTCOME_E_INVALID;
-    if (*outcome == OUTCOME_OK && out->outcome == INBOX_E_MOVED) {
-        stores_op_send_again(op);
-        return false;
-    }
-    if (*outcome == OUTCOME_OK)
-        *outcome = stores_inbox_outcome(out->outcome);
-    return true;
+    if (outcome != OUTCOME_OK)
+        return outcome;
+    if (!inbox_reply_decode(kv->bytes, out))
+        return OUTCOME_E_INVALID;
+    return stores_inbox_outcome(out->outcome);
 }

@@ -9,7 +9,9 @@
 /* Translates the outcome of an inbox. */
 enum outcome stores_inbox_outcome(uint8_t outcome);
 
-/* Decodes the reply to a command, and replaces an outcome of OK with that of the inbox. Returns false
- * if it has sent the command again, as the session has moved to another range. */
-must_use bool stores_inbox_reply_take(struct stores_op *op, const struct kv_reply *kv,
-                                      enum outcome *outcome, struct inbox_reply *out);
+/* Decodes the reply to a command. Returns the outcome of the inbox, or `outcome` if the request has failed.
+ *
+ * A request for one session never gets INBOX_E_MOVED: kv sends it to the range that has its key, and
+ * sends it again if the bounds of that range have changed. */
+enum outcome stores_inbox_reply_take(enum outcome outcome, const struct kv_reply *kv,
+                                     struct inbox_reply *out);

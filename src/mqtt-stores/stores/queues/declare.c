@@ -101,8 +101,7 @@ static void on_declared(struct stores_op *op, enum outcome outcome, const struct
 {
     struct declare_op *d = container_of(op, struct declare_op, op);
     struct inbox_reply reply;
-    if (!stores_inbox_reply_take(op, kv, &outcome, &reply))
-        return;
+    outcome = stores_inbox_reply_take(outcome, kv, &reply);
     if (reply.results.n > 0 || outcome != OUTCOME_OK) /* leaders of protocol 5 list no filters */
         d->filters.n = 0;
     buf_put_str(&d->filters, reply.results);

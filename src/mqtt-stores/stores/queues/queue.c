@@ -94,8 +94,8 @@ static void count_end(struct queue_op *request, enum outcome outcome, uint64_t c
 static void on_counted(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct inbox_reply reply;
-    if (stores_inbox_reply_take(op, kv, &outcome, &reply))
-        count_end(container_of(op, struct queue_op, op), outcome, reply.dropped);
+    outcome = stores_inbox_reply_take(outcome, kv, &reply);
+    count_end(container_of(op, struct queue_op, op), outcome, reply.dropped);
 }
 
 static void rewind_continue(struct queue_op *request)
@@ -122,10 +122,6 @@ static void on_kept_message(struct stores_op *op, enum outcome outcome, const st
     struct inbox_fetched row;
     if (outcome == OUTCOME_OK && !inbox_fetch_begin(kv->bytes, &rows))
         outcome = OUTCOME_E_INVALID;
-    if (outcome == OUTCOME_OK && rows.outcome == INBOX_E_MOVED) {
-        stores_op_send_again(op);
-        return;
-    }
     if (outcome != OUTCOME_OK || rows.outcome != INBOX_OK) {
         count_end(request, outcome != OUTCOME_OK ? outcome : stores_inbox_outcome(rows.outcome), 0);
         return;
@@ -181,9 +177,8 @@ static void on_beat(struct stores_op *op, enum outcome outcome, const struct kv_
 {
     struct queue_op *request = container_of(op, struct queue_op, op);
     struct inbox_beat beat = {.is_active = false};
-    if (outcome == OUTCOME_OK &&
-        (!inbox_reply_beat(kv->bytes, &beat) || beat.outcome == INBOX_E_MOVED))
-        outcome = OUTCOME_E_UNAVAILABLE;
+    if (outcome == OUTCOME_OK && !inbox_reply_beat(kv->bytes, &beat))
+        outcome = OUTCOME_E_INVALID;
     if (outcome == OUTCOME_OK)
         outcome = stores_inbox_outcome(beat.outcome);
     if (outcome == OUTCOME_OK && beat.command.n > 0) {

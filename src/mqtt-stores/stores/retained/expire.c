@@ -8,13 +8,14 @@
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
+#include "base/capacity.h"
 #include "codec/msg.h"
 #include "retain/retain.h"
 #include "stores/core/op_priv.h"
 #include "stores/core/stores_priv.h"
 #include "stores/contents.h"
 
-#define PAGE_MAX 500u
+#define PAGE_MAX capacity("page of an expiry", 500, 1)
 
 struct expire {
     struct stores_client *client;
@@ -56,10 +57,6 @@ static void delete_done(struct stores_op *op, enum outcome outcome, const struct
 {
     struct expire *expire = container_of(op, struct delete_op, op)->expire;
     uint8_t result = outcome == OUTCOME_OK && kv->bytes.n == 1 ? (uint8_t)kv->bytes.p[0] : 0;
-    if (result == RETAIN_E_MOVED) {
-        stores_op_send_again(op);
-        return;
-    }
     if (outcome != OUTCOME_OK)
         expire->outcome = outcome;
     else

@@ -5,6 +5,7 @@
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
+#include "base/capacity.h"
 #include "cluster/cluster.h"
 #include "codec/msg.h"
 #include "codec/topic.h"
@@ -13,7 +14,8 @@
 #include "stores/retained/limit_priv.h"
 #include "stores/core/stores_priv.h"
 
-#define PAGE_BYTES_MAX (1u << 20) /* limits the memory of one SUBSCRIBE */
+/* Limits the memory of one SUBSCRIBE. */
+#define PAGE_BYTES_MAX capacity("bytes of a retained page", 1 << 20, 64)
 
 /* ---- put ------------------------------------------------------------------------------------- */
 
@@ -185,10 +187,6 @@ static void on_put_reply(struct stores_op *op, enum outcome outcome, const struc
                          : RETAIN_E_INVALID;
     if (outcome == OUTCOME_E_LATE) {
         put_again_late(put);
-        return;
-    }
-    if (outcome == OUTCOME_OK && result == RETAIN_E_MOVED) {
-        stores_op_send_again(op);
         return;
     }
     if (outcome == OUTCOME_OK && result == RETAIN_E_OLD && !put->is_forced) {

@@ -392,15 +392,14 @@ static void send_owner_query(struct attach *attach)
 static void on_owner_reply(struct attach *attach, enum outcome outcome, const struct kv_reply *kv)
 {
     struct stores_client *c = attach->op.client;
-    struct inbox_state state = {.outcome = INBOX_E_MOVED};
+    struct inbox_state state;
     if (outcome == OUTCOME_OK && !inbox_reply_state(kv->bytes, &state))
         attach_fail(attach, OUTCOME_E_INVALID);
     else if (!is_connection_current(attach))
         attach_fail(attach, OUTCOME_E_CONFLICT);
     else if (outcome != OUTCOME_OK && !must_repeat(attach, outcome))
         attach_fail(attach, outcome);
-    else if (state.outcome == INBOX_E_MOVED ||
-             stores_attach_awaits_detach(c, &state, &attach->detach_until))
+    else if (outcome != OUTCOME_OK || stores_attach_awaits_detach(c, &state, &attach->detach_until))
         stores_op_send_again(&attach->op);
     else
         send_attach(attach, 0);
@@ -426,9 +425,7 @@ static void on_reply(struct stores_op *op, enum outcome outcome, const struct kv
         usec_t now = net_loop_now(op->client->net);
         attach->deadline = usec_max(attach->deadline, now + CONTACT_LATE_WILL_USEC);
     }
-    if (outcome == OUTCOME_OK && reply.outcome == INBOX_E_MOVED)
-        stores_op_send_again(op);
-    else if (attach->step == STEP_ATTACH)
+    if (attach->step == STEP_ATTACH)
         on_attach_reply(attach, outcome, &reply);
     else if (attach->step == STEP_BARRIER && outcome == OUTCOME_OK)
         schedule_query(attach);

@@ -48,10 +48,9 @@ static void query_again(struct clear *clear, bool allows_stale_read, usec_t unti
 static void on_state_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct clear *clear = container_of(op, struct clear, op);
-    struct inbox_state state = {.outcome = INBOX_E_MOVED};
+    struct inbox_state state = {0};
     usec_t now = net_loop_now(op->client->net);
-    bool has_state = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
-                     state.outcome != INBOX_E_MOVED;
+    bool has_state = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state);
     bool has_no_session = has_state && state.outcome == INBOX_E_NONE;
     if (has_no_session && state.has_wills && !clear->has_met_wills) {
         clear->has_met_wills = true;
@@ -62,8 +61,6 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
         clear_end(clear, state.has_wills ? OUTCOME_E_EXISTS : OUTCOME_OK);
     else if (now >= clear->deadline)
         clear_end(clear, outcome != OUTCOME_OK ? outcome : OUTCOME_E_UNAVAILABLE);
-    else if (outcome == OUTCOME_OK && !has_state)
-        stores_op_send_again(op);
     else if (!has_state && op->read != KV_READ_STALE)
         query_again(clear, true, usec_add(now, USEC_SEC));
     else if (op->read == KV_READ_STALE ||

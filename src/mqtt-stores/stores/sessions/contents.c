@@ -9,6 +9,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/contents.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "codec/msg.h"
 #include "inbox/named.h"
@@ -19,7 +20,8 @@
 
 #define PAGE_BYTES_MAX (512u << 10) /* of each range; a gateway has thousands of filters */
 #define EXPIRE_ROUND_USEC (10 * USEC_SEC)
-#define EXPIRE_BATCH_MAX 500u /* sessions deleted by one command */
+/* Sessions deleted by one command. */
+#define EXPIRE_BATCH_MAX capacity("expired sessions", 500, 1)
 
 bool stores_session_filter(struct str *rest, struct stores_session_filter *out)
 {
@@ -113,10 +115,6 @@ static void find_done(struct stores_op *op, enum outcome outcome, const struct k
     struct inbox_state s = {.outcome = INBOX_OK};
     if (outcome == OUTCOME_OK && !inbox_reply_state(kv->bytes, &s))
         outcome = OUTCOME_E_INVALID;
-    if (outcome == OUTCOME_OK && s.outcome == INBOX_E_MOVED) {
-        stores_op_send_again(op);
-        return;
-    }
     if (outcome == OUTCOME_OK)
         outcome = stores_inbox_outcome(s.outcome);
     struct stores_session_info stored =

@@ -30,10 +30,10 @@ static void on_reply(struct stores_op *op, enum outcome outcome, const struct kv
 {
     struct ending *e = container_of(op, struct ending, op);
     struct inbox_reply reply;
-    if (stores_heavy_wait(&e->heavy, outcome, kv, send_again) ||
-        !stores_inbox_reply_take(op, kv, &outcome, &reply))
+    if (stores_heavy_wait(&e->heavy, outcome, kv, send_again))
         return;
 
+    outcome = stores_inbox_reply_take(outcome, kv, &reply);
     stores_done *done = e->done;
     void *arg = e->arg;
     e->done = NULL;

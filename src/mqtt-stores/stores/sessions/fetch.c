@@ -236,10 +236,6 @@ static void on_shared_reply(struct stores_op *op, enum outcome outcome, const st
     struct inbox_fetch cursor;
     if (outcome == OUTCOME_OK && !inbox_fetch_begin(kv->bytes, &cursor))
         outcome = OUTCOME_E_INVALID;
-    if (outcome == OUTCOME_OK && cursor.outcome == INBOX_E_MOVED) {
-        stores_op_send_again(op);
-        return;
-    }
 
     bool is_for_payloads = fetch->payload_count > 0;
     if (outcome != OUTCOME_OK)
@@ -340,10 +336,6 @@ static void on_rows_reply(struct stores_op *op, enum outcome outcome, const stru
         fetch_end(fetch, outcome);
         return;
     }
-    if (cursor.outcome == INBOX_E_MOVED) {
-        stores_op_send_again(op);
-        return;
-    }
     if (cursor.outcome != INBOX_OK) {
         fetch_end(fetch, stores_inbox_outcome(cursor.outcome));
         return;
@@ -353,10 +345,7 @@ static void on_rows_reply(struct stores_op *op, enum outcome outcome, const stru
         return;
     }
     buf_put_str(&fetch->rows, kv->bytes);
-    if (!inbox_fetch_begin(buf_str(&fetch->rows), &cursor)) {
-        fetch_end(fetch, OUTCOME_E_INVALID);
-        return;
-    }
+    must(inbox_fetch_begin(buf_str(&fetch->rows), &cursor)); /* the same bytes as above */
     references_add(fetch, &cursor);
     fetch->pending_count = fetch->shared_count + 1; /* one more for this function */
     payloads_request(fetch);

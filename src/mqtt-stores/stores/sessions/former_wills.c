@@ -26,12 +26,12 @@ static void wait_end(struct wills_wait *wait, enum outcome outcome)
 static void on_state_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct wills_wait *wait = container_of(op, struct wills_wait, op);
-    struct inbox_state state = {.outcome = INBOX_E_MOVED};
+    struct inbox_state state;
     if (outcome != OUTCOME_OK)
         wait_end(wait, outcome);
     else if (!inbox_reply_state(kv->bytes, &state))
         wait_end(wait, OUTCOME_E_INVALID);
-    else if (state.outcome != INBOX_E_MOVED && !state.has_wills)
+    else if (!state.has_wills)
         wait_end(wait, OUTCOME_OK);
     else if (net_loop_now(op->client->net) >= wait->until || !stores_op_retry_forever(op))
         wait_end(wait, OUTCOME_E_UNAVAILABLE);

@@ -40,8 +40,7 @@ static void on_command_reply(struct stores_op *op, enum outcome outcome, const s
 {
     struct group_op *request = container_of(op, struct group_op, op);
     struct inbox_reply reply;
-    if (!stores_inbox_reply_take(op, kv, &outcome, &reply))
-        return;
+    outcome = stores_inbox_reply_take(outcome, kv, &reply);
     if (outcome == OUTCOME_OK && request->is_leaving)
         stores_group_end_if_unused(op->client, request->ref.tenant, request->ref.client);
     if (request->joined != NULL)

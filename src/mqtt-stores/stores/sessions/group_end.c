@@ -117,9 +117,8 @@ static void check_member(struct check *check, const struct dist_summary *summary
 
 static void on_ended(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct inbox_reply reply;
-    if (stores_inbox_reply_take(op, kv, &outcome, &reply))
-        check_end(container_of(op, struct check, op));
+    (void)outcome, (void)kv;
+    check_end(container_of(op, struct check, op));
 }
 
 /* A node that starts with damaged routes may have missed their salvage. */

@@ -8,6 +8,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include <inttypes.h>
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "cluster/parcel.h"
@@ -201,7 +202,7 @@ static void defer_push(struct stores_client *c, struct stores_live_session *live
                        struct str message, struct str encoded_push)
 {
     size_t bytes_before = live->deferred.n;
-    if (c->deferred_bytes >= DEFERRED_BYTES_MAX) {
+    if (c->deferred_bytes >= capacity("budget of deferred pushes", DEFERRED_BYTES_MAX, 1)) {
         live->dropped_count++;
         return;
     }

@@ -45,8 +45,7 @@ static void on_inbox_reply(struct stores_op *op, enum outcome outcome, const str
 {
     struct session_op *request = container_of(op, struct session_op, op);
     struct inbox_reply reply;
-    if (!stores_inbox_reply_take(op, kv, &outcome, &reply))
-        return;
+    outcome = stores_inbox_reply_take(outcome, kv, &reply);
     request->finish(request, outcome, &reply);
 }
 

@@ -58,8 +58,7 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
     struct verify_query *q = container_of(op, struct verify_query, op);
     struct stores_client *c = op->client;
     struct inbox_state state;
-    bool has_state = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
-                     state.outcome != INBOX_E_MOVED;
+    bool has_state = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state);
     struct stores_live_session *live = stores_live_session_find(c, q->tenant, q->client);
     if (has_state)
         compare_with_inbox(c, q, &state);
