@@ -3,6 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/capacity.h"
 #include "base/buf.h"
 #include "base/hash.h"
 #include "base/heap.h"
@@ -18,7 +19,7 @@ struct cluster_member;
 struct cluster_watch;
 
 #define DIRECTORY_AVOID_MAX 64
-#define DIRECTORY_RETRIES_MAX 16384
+#define DIRECTORY_RETRIES_MAX capacity("budget of repeated messages", 16384, 1)
 
 struct directory_loop {
     struct directory *directory;

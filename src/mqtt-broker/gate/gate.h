@@ -6,9 +6,11 @@
 
 #include <stdbool.h>
 
+#include "base/capacity.h"
 #include "base/heap.h"
 
-#define GATE_UNFINISHED_MAX (8u << 20) /* beyond it, only light flows pass */
+/* Beyond it, only light flows pass. */
+#define GATE_UNFINISHED_MAX capacity("work behind a gate", 8 << 20, 4096)
 #define GATE_TURN_COST (32u << 10)
 #define GATE_LIGHT_COST (16u << 10)
 #define GATE_LIGHT_COST_PER_SEC (32u << 10)

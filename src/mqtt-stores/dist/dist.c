@@ -41,8 +41,9 @@ enum { /* field tags of all record kinds */
 };
 
 /* filters per step; small, so that a reply has hardly more than route_max routes */
-#define COLLECT_STEP 256
-#define COLLECT_FILTERS 16384   /* filters visited by one query, which takes some milliseconds */
+#define COLLECT_STEP ((uint32_t)capacity("step of a collection", 256, 1))
+/* Filters visited by one query, which takes some milliseconds. */
+#define COLLECT_FILTERS capacity("filters of a collection", 16384, 1)
 #define COMMAND_BYTES_USUAL 128 /* with one route; growing to it would take a second allocation */
 /* A reply lists so many receivers of one filter. */
 #define MATCH_RECEIVERS_MAX capacity("receivers of a match", 2048, 1)

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "dist/owner.h"
 
+#include "base/capacity.h"
 #include "dist/dist.h"
 #include "dist/index_priv.h"
 #include "dist/wire_priv.h"
 
-#define STEP_FILTERS 4096
+#define STEP_FILTERS ((uint32_t)capacity("step of a sweep", 4096, 1))
 #define STEP_REMOVALS 16384 /* one filter may have a million routes */
 #define TAG_ROUTE 1
 

@@ -3,6 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/capacity.h"
 #include "broker/clients.h"
 #include "broker/core/conn_priv.h"
 #include "broker/route/local_subs_priv.h"
@@ -60,7 +61,7 @@ void broker_subscribe_init(struct broker_loop *l);
 void broker_subscribe_stop(struct broker_loop *l);
 
 /* The stores work on so many bytes of the filters of a connection at a time. */
-#define BROKER_SUBSCRIBE_WINDOW_BYTES (256u << 10)
+#define BROKER_SUBSCRIBE_WINDOW_BYTES capacity("window of filters", 256 << 10, 256)
 
 /* Tells whether the next SUBSCRIBE or UNSUBSCRIBE must stay unread. Reading resumes by itself. */
 bool broker_subscribe_must_wait(struct broker_conn *c);

@@ -7,11 +7,12 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/capacity.h"
 #include "broker/core/loop_priv.h"
 
 /* Bytes that may be on their way to one loop. Above this limit, messages that have passed no gate are
  * refused, and other nodes send theirs again. */
-#define BROKER_LOOP_LINK_BYTES_MAX ((size_t)8 << 20)
+#define BROKER_LOOP_LINK_BYTES_MAX capacity("budget of a link between loops", 8 << 20, 64)
 
 void broker_loop_link_init(struct broker_loop *l, broker_loop_link_receive *receive);
 void broker_loop_link_deinit(struct broker_loop *l);

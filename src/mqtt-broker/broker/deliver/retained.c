@@ -35,7 +35,8 @@
 
 /* messages per page */
 #define PAGE_MAX ((uint32_t)capacity("page of retained messages", 64, 1))
-#define QUEUED_BYTES_MAX ((size_t)1 << 20) /* of retained messages in the queue of a connection */
+/* Of retained messages in the queue of a connection. */
+#define QUEUED_BYTES_MAX capacity("queued retained messages", 1 << 20, 64)
 /* retained messages in an inbox that the session has not got yet */
 #define STORED_MAX ((uint32_t)capacity("retained messages in an inbox", 1000, 4))
 #define RETRY_USEC (500 * USEC_MSEC)

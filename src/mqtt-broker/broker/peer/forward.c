@@ -45,8 +45,8 @@
 /* a larger message gets a batch of its own */
 #define BATCH_BYTES_MAX capacity("batch for a node", 8 << 20, 256)
 /* May wait for one node that does not answer: messages with a waiting publish, and others. */
-#define AWAITED_BYTES_MAX ((size_t)64 << 20)
-#define UNAWAITED_BYTES_MAX ((size_t)32 << 20)
+#define AWAITED_BYTES_MAX capacity("budget of awaited messages", 64 << 20, 512)
+#define UNAWAITED_BYTES_MAX capacity("budget of other messages", 32 << 20, 256)
 #define CALL_USEC_MAX (5 * USEC_SEC) /* most failures are reported earlier by the connection */
 /* With so much unanswered, a node counts as behind. */
 #define BACKLOG_BYTES capacity("backlog of a node", 512 << 10, 1024)

@@ -6,6 +6,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/admission_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "broker/deliver/loop_link_priv.h"
 #include "broker/peer/forward_priv.h"
@@ -22,7 +23,7 @@
 #define BROADCAST_COST_MAX (1u << 20) /* of a publisher whose next message is still read */
 /* One broadcast is charged for so many at most, or it alone would shut out the light flows. */
 #define CHARGED_RECEIVERS_MAX (GATE_UNFINISHED_MAX / 2 / RECEIVER_COST)
-#define STORES_WINDOW_MIN (64u << 10)
+#define STORES_WINDOW_MIN capacity("window of the stores", 64 << 10, 512)
 #define LINKS_WINDOW_MIN (1u << 20)
 #define CONGESTED_WINDOW_MIN (256u << 10)
 #define LINKS_HORIZON_USEC (150 * USEC_MSEC) /* more than a round trip between distant sites */
@@ -261,7 +262,8 @@ static uint64_t session_command_cost(const struct broker_conn *c)
 
 bool broker_admission_has_long_name(const struct broker_conn *c)
 {
-    return session_client_id(c->session).n > STORES_CHEAP_CLIENT_LEN_MAX;
+    return session_client_id(c->session).n >
+           capacity("short client identifier", STORES_CHEAP_CLIENT_LEN_MAX, 0);
 }
 
 bool broker_admission_ask_for_session(struct broker_conn *c,
@@ -310,9 +312,9 @@ usec_t broker_admission_patience(struct broker_conn *c)
     f->was_patient = patience > 0;
 
     struct broker_company *company = &c->loop->publish.company;
-    if (company->last_conn != (uintptr_t)c || arrival.has_unanswered)
+    if (company->last_conn_id != c->conn_id || arrival.has_unanswered)
         company->until = arrival.now + net_pace_patience_max(net);
-    company->last_conn = (uintptr_t)c;
+    company->last_conn_id = c->conn_id;
     return patience;
 }
 

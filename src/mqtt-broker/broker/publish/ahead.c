@@ -11,6 +11,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/ahead_priv.h"
 
+#include "base/capacity.h"
 #include "broker/admit/limit_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/publish/admission_priv.h"
@@ -21,7 +22,7 @@
 
 /* What one client may have read while its payloads are on their way. More fills no link better. */
 #define AHEAD_BYTES_MAX ((size_t)4 << 20)
-#define BEHIND_COUNT_MAX 16u
+#define BEHIND_COUNT_MAX capacity("messages behind a parcel", 16, 1)
 
 struct broker_ahead {
     struct broker_waiting *waiting;

@@ -29,6 +29,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/publishing_priv.h"
 
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/core/slow_priv.h"
@@ -46,7 +47,7 @@
 /* Members asked whether they are connected. After that, the next one gets the message in any
  * case. */
 #define ASKED_MAX 32
-#define ASSIGNED_GROUPS_MAX 8u
+#define ASSIGNED_GROUPS_MAX capacity("assigned groups", 8, 1)
 #define QUEUE_AS_MEMBER "Q" /* shorter than the stored form of any member */
 
 /* A message for one shared subscription that needs more than this turn. It is one delivery. */

@@ -13,6 +13,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/room_priv.h"
 
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "broker/admit/limit_priv.h"
 #include "broker/admit/shortage_priv.h"
@@ -26,12 +27,13 @@
 #include "stores/room.h"
 
 /* On a full disk, thousands of sessions refuse a broadcast, and any of them can say so. */
-#define QUESTIONS_MAX 16u
+#define QUESTIONS_MAX capacity("questions for room", 16, 1)
 #define POLL_USEC (50 * USEC_MSEC) /* the queue has stored the last release by then */
 /* For one answer, as released messages do not wait at the gates. */
 #define RELEASE_BYTES_MAX ((uint64_t)1 << 20)
-#define RELEASE_COUNT_MAX 2048u
-#define REVIEW_COUNT_MAX 64u /* messages of a line that are matched again with each question */
+#define RELEASE_COUNT_MAX capacity("released messages", 2048, 1)
+/* Messages of a line that are matched again with each question. */
+#define REVIEW_COUNT_MAX capacity("reviewed messages", 64, 1)
 
 /* One message at one queue. */
 struct question {

@@ -45,7 +45,7 @@ struct broker_publish_queues {
 
 /* Tells whether the publishes of a loop come from more than one waiting client. */
 struct broker_company {
-    uintptr_t last_conn; /* only compared */
+    uint64_t last_conn_id;
     usec_t until;
 };
 

@@ -1,6 +1,7 @@
 /* Stores a message for persistent sessions and named queues.  SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/publishing_priv.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/core/durability_priv.h"
@@ -16,7 +17,7 @@
 #define PREFETCH_DISTANCE 16u /* the routes of a fleet are not in the processor cache */
 
 /* The most that a failure of this loop can lose, for tenants with Durability 2. */
-#define EARLY_ACKED_BYTES_MAX (8u << 20)
+#define EARLY_ACKED_BYTES_MAX capacity("early acknowledgements", 8 << 20, 256)
 
 /* A message that was acknowledged before it is stored. */
 struct early_ack {

@@ -12,6 +12,7 @@
 
 #include <stdlib.h>
 
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/admit/rights_priv.h"
@@ -21,7 +22,7 @@
 #define IDLE_USEC (30 * USEC_SEC) /* interval of the sweeps */
 #define BYTES_MAX ((uint64_t)64 << 20)
 #define BUDGET_DIVISOR 8u /* the caches of all loops take this part of a budget at most */
-#define SORTED_RECEIVERS_MAX 4096u
+#define SORTED_RECEIVERS_MAX capacity("sorted receivers", 4096, 1)
 #define SLOTS_PER_RECEIVER 16u
 #define SEEN_BITS (1u << 20) /* topics that share a bit only get their entry earlier */
 

@@ -12,6 +12,7 @@
  *    for other devices. Its line is that of its receiver. If the range lacks it, a very large one
  *    goes ahead as a parcel. */
 #include "base/budget.h"
+#include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "cluster/parcel.h"
@@ -21,7 +22,8 @@
 
 #define STEP_BYTES (512u << 10)    /* of the receivers, whose names may be long */
 #define BARE_BYTES_MIN (64u << 10) /* a smaller message is in each step, and is pushed from there */
-#define AT_ONCE_BYTES_MAX (4u << 20) /* of a message with its copies for all ranges */
+/* Of a message with its copies for all ranges. */
+#define AT_ONCE_BYTES_MAX capacity("copies at once", 4 << 20, 256)
 #define WINDOW_BYTES (16u << 20)
 #define WINDOW_USEC_PER_RECEIVER 10u /* of the horizon, so that distant nodes get a larger window */
 #define WINDOW_RECEIVERS_MAX 32768u
@@ -32,7 +34,7 @@
 #define PART_STRIDE 7u
 #define LAG_DIVISOR 2u
 #define PREFETCH_DISTANCE 16u
-#define BACKLOG_BYTES (128u << 20)
+#define BACKLOG_BYTES capacity("backlog of broadcasts", 128 << 20, 64)
 
 /* ---- lines ---- */
 

@@ -6,13 +6,14 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/dead_letter.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "definition/dead_letter.h"
 #include "definition/queue.h"
 #include "stores/queues/queue_priv.h"
 #include "stores/core/stores_priv.h"
 
-#define PAGE_MAX 512u
+#define PAGE_MAX ((uint32_t)capacity("page of dead letters", 512, 1))
 
 struct codec_msg *stores_dead_letter_new(const struct stores_client *c,
                                          const struct stores_failure *f)

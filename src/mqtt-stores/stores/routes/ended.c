@@ -13,7 +13,7 @@
 #include "stores/routes/route_priv.h"
 
 #define WINDOW_BYTES capacity("removals of routes", 512 << 10, 1)
-#define WAITING_BYTES_MAX (16u << 20)
+#define WAITING_BYTES_MAX capacity("budget of ended sessions", 16 << 20, 0)
 
 struct ended_session {
     struct list link;

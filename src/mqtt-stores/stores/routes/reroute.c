@@ -3,6 +3,7 @@
  * The index of this node may still have the lost ones, so it cannot tell which these are. */
 #include "stores/reroute.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "codec/cursor.h"
 #include "inbox/named.h"
@@ -11,7 +12,7 @@
 
 #define GROUPS_KEPT_USEC (3600 * USEC_SEC)
 #define HOLD_USEC (3 * USEC_SEC)
-#define PAGE_ROUTES 512u
+#define PAGE_ROUTES capacity("page of new routes", 512, 1)
 #define FAILURES_MAX 100u /* each one takes the timeout of a request */
 
 struct reroute {

@@ -13,6 +13,7 @@
  * 7. After a failure, no further row is written, and every put and flush reports it. */
 #include "stores/restore.h"
 
+#include "base/capacity.h"
 #include "base/mem.h"
 #include "kv_client/copy.h"
 #include "kv_client/route.h"
@@ -24,9 +25,11 @@
 #include "stores/sessions/verify_priv.h"
 
 #define CALL_USEC (30 * USEC_SEC) /* long enough for a new leader on a busy disk */
-#define ROUTES_MAX 1000u          /* routes that one batch adds */
+/* Routes that one batch adds. */
+#define ROUTES_MAX capacity("restored routes", 1000, 1)
 #define ROW_BYTES_MAX ((size_t)16 << 20)
-#define PUT_BYTES ((size_t)2 << 20) /* no further row is added to a command of this size */
+/* No further row is added to a command of this size. */
+#define PUT_BYTES capacity("restored rows", 2 << 20, 64)
 
 struct stores_restore {
     struct stores_client *client;
