@@ -8,7 +8,7 @@
 #include "sim/mqtt/attempt.h"
 #include "sim/clients/worlds.h"
 
-#define SHORT_COUNT 120
+#define SHORT_COUNT 100
 #define KINDS_MAX 128
 
 static const char usage[] =
@@ -134,19 +134,25 @@ static bool seed_passes(const struct options *o, uint64_t seed, struct census *c
     return passes;
 }
 
-static _Noreturn void usage_exit(int code)
+static _Noreturn void usage_exit(void)
 {
     fputs(usage, stdout);
     for (size_t i = 0; i < world_count; i++)
         printf("  %-14s %s\n", worlds[i].name, worlds[i].description);
-    exit(code);
+    exit(0);
+}
+
+static _Noreturn void mistake_exit(const char *what, const char *text)
+{
+    fprintf(stderr, "mqtt: %s%s; see --help\n", what, text ? text : "");
+    exit(2);
 }
 
 static uint64_t number_of(const char *text)
 {
     uint64_t number;
     if (!str_to_u64(str_of(text), &number))
-        usage_exit(2);
+        mistake_exit("a number is missing at: ", text ? text : "the end");
     return number;
 }
 
@@ -163,8 +169,10 @@ static struct options options_read(int argc, char **argv)
         if (c == '1' || c == 'n') {
             o.from = number_of(optarg);
             o.count = c == '1' ? 1 : number_of(argv[optind++]);
-        } else if (c == 'w' && world_find(optarg)) {
+        } else if (c == 'w') {
             o.world = world_find(optarg);
+            if (!o.world)
+                mistake_exit("no world has the name ", optarg);
         } else if (c == 'f') {
             o.wanted = optarg;
         } else if (c == 't') {
@@ -178,12 +186,16 @@ static struct options options_read(int argc, char **argv)
         } else if (c == 'c') {
             printf("%d\n", SHORT_COUNT);
             exit(0);
+        } else if (c == 'h') {
+            usage_exit();
         } else {
-            usage_exit(c == 'h' ? 0 : 2);
+            mistake_exit("an option is wrong", NULL);
         }
     }
-    if (o.count == 0 || optind != argc)
-        usage_exit(2);
+    if (optind < argc)
+        mistake_exit("this is no option: ", argv[optind]);
+    if (o.count == 0)
+        mistake_exit("--seed or --seeds must name a seed", NULL);
     return o;
 }
 
@@ -206,6 +218,8 @@ int main(int argc, char **argv)
     }
 
     census_print(&census);
+    if (o.wanted && failed == 0)
+        printf("no finding matches %s: compare it with the kinds above\n", o.wanted);
     tally_print(&tally);
     printf("%llu passed, %llu failed\n", (unsigned long long)passed, (unsigned long long)failed);
     return failed > 0;

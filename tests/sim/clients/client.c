@@ -133,8 +133,7 @@ static bool starts_clean(const struct sim_client *c)
 static void connect_send(struct sim_client *c)
 {
     const struct profile *p = c->profile;
-    char topic[32];
-    snprintf(topic, sizeof topic, "state/%s", c->name);
+    const char *topic = topic_of(c->name, p->will_is_job ? TOPIC_JOB : TOPIC_STATE, 0);
     struct history_line connect = {.kind = HISTORY_CONNECT,
                                    .client = c->name,
                                    .node = c->node + 1,
@@ -147,7 +146,7 @@ static void connect_send(struct sim_client *c)
     struct history_line will = {.kind = HISTORY_WILL,
                                 .topic = topic,
                                 .qos = p->will_qos,
-                                .retain = p->will_has_retain,
+                                .retain = p->will_has_retain && !p->will_is_job,
                                 .delay = p->will_delay_sec,
                                 .size = WILL_BYTES};
 

@@ -79,6 +79,9 @@ void former_drop(struct sim_client *c);
 
 /* ---- tasks.c ---- */
 
+/* The text belongs to the history. */
+const char *topic_of(const char *client, enum topic_family family, uint32_t number);
+
 /* is_repetition: the action is a series, and has run before. */
 void client_act(struct sim_client *c, const struct action *a, bool is_repetition);
 

@@ -10,8 +10,11 @@
 #define BYTES_MAX (4u << 20) /* of a round, so that the queue of a clean session does not fill */
 #define REPETITIONS_MAX 63u
 #define READINGS_MAX 511u
+#define SPARE_FILTERS_MAX 15u
+#define POSTS_MAX 16u /* of a series */
 #define ORDERED_GROUP "$share/$ordered:o/" JOB_FILTER
 #define OWN_TOPIC_PERCENT 90
+#define FOREIGN_STATE_PERCENT 15
 
 /* With a round trip for each page of one message, more would take too long. */
 #define TINY_WIDTH_MAX 24u
@@ -58,6 +61,7 @@ static void profile_draw(struct drawing *d, struct profile *p)
         p->birth_has_retain = p->will_has_retain;
         p->birth_qos = p->will_qos;
     }
+    p->spare_count = draw_percent(d, 15) ? (uint32_t)draw_scale(d, 1, SPARE_FILTERS_MAX) : 0;
     p->is_eager = draw_percent(d, 20);
     p->resubscribes = draw_percent(d, 75);
     p->ack_usec = draw_percent(d, 30) ? draw_scale(d, 100, 20 * USEC_MSEC) : 0;
@@ -81,10 +85,11 @@ void draw_profiles(struct drawing *d)
     const char *group[2];
     for (size_t i = 0; i < countof(group); i++)
         group[i] = DRAW_ONE_OF(d, const char *, "$share/g/" JOB_FILTER, ORDERED_GROUP,
-                               "$queue/" QUEUE_NAME);
+                               "$queue/" QUEUE_NAME, "$queue/" QUEUE_NAME, "$share/h/job/0");
     if (is_careful(d))
         group[0] = group[1] = ORDERED_GROUP;
 
+    s->has_queue = d->world->faults == FAULTS_FULL; /* it fills best without readers */
     s->has_single_reader = draw_percent(d, 30);
     s->attempt_max = s->has_single_reader ? 0 : DRAW_ONE_OF(d, uint32_t, 0, 1, 2);
 
@@ -101,7 +106,8 @@ void draw_profiles(struct drawing *d)
             p->group = group[draw_below(d, countof(group))];
         bool reads_queue = p->group && p->group[1] == 'q';
         s->has_queue |= reads_queue;
-        if (reads_queue && p->version == 5)
+        p->will_is_job = draw_percent(d, d->world->members / 4);
+        if (p->group && p->version == 5)
             p->refusal_percent = DRAW_ONE_OF(d, uint32_t, 0, 0, 2, 10);
 
         /* In an ordered group, it would rightly stop the messages of its publishers. */
@@ -120,7 +126,7 @@ static struct habits habits_draw(struct drawing *d)
         h.qos[i] = has_one_qos && i > 0 ? h.qos[0] : draw_below(d, 3);
     h.bursts = DRAW_ONE_OF(d, uint32_t, 0, 10, 40);
     h.streams = DRAW_ONE_OF(d, uint32_t, 0, 15, 40);
-    h.large = DRAW_ONE_OF(d, uint32_t, 0, 0, 5, 30);
+    h.large = d->world->restores > 0 ? 30 : DRAW_ONE_OF(d, uint32_t, 0, 0, 5, 30);
     h.expiring = DRAW_ONE_OF(d, uint32_t, 0, 0, 0, 20);
     h.options = DRAW_ONE_OF(d, uint32_t, 0, 20, 50);
     h.clean_starts = DRAW_ONE_OF(d, uint32_t, 0, 10, 50, 90);
@@ -167,7 +173,9 @@ static void publish_draw(struct drawing *d, const struct habits *h, struct actio
         a->family = TOPIC_STATE;
     else if (is_direct(d))
         a->family = TOPIC_COMMAND;
-    if (a->family == TOPIC_COMMAND)
+    if (a->family == TOPIC_STATE && draw_percent(d, FOREIGN_STATE_PERCENT))
+        a->family = TOPIC_FOREIGN_STATE;
+    if (a->family >= TOPIC_COMMAND)
         a->topic = draw_below(d, d->scenario->settings.client_count);
     a->has_retain = a->family != TOPIC_JOB && draw_percent(d, d->world->retained);
     amount_draw(d, h, a);
@@ -212,6 +220,9 @@ static void leave_draw(struct drawing *d, struct action *a)
     a->is_sudden = draw_percent(d, 15) && !d->world->is_patient;
     a->leave = draw_percent(d, 40) ? LEAVE_DISCONNECT : (enum leave)draw_below(d, LEAVE_OPEN);
     a->duration = draw_percent(d, 30) ? 0 : draw_scale(d, 100, 250 * USEC_MSEC);
+    if (d->world->faults == FAULTS_FULL && draw_percent(d, 50))
+        a->duration =
+            3 * USEC_SEC; /* the node has to find the DISCONNECT behind the waiting packets */
 }
 
 static void connect_draw(struct drawing *d, const struct habits *h, struct action *a)
@@ -378,7 +389,7 @@ static void straddler_draw(struct drawing *d, struct habits *h, uint32_t client,
 /* The last client stays out, so that somebody sees what happens. */
 static void straddlers_draw(struct drawing *d, struct habits *h, struct action fault)
 {
-    if (fault.kind == ACTION_LEAP || fault.kind == ACTION_CLOG)
+    if (action_begins_round(&fault) || fault.kind == ACTION_CLOG)
         return;
 
     d->failing_node = fault.node;
@@ -409,6 +420,18 @@ static void greeter_draw(struct drawing *d, struct habits *h)
     a.kind = ACTION_GREET;
     a.qos = a.qos > 0 ? a.qos : 1;
     a.duration = usec_max(d->length, d->faults_until);
+    action_add(d, h, a);
+}
+
+/* A backend publishes through the admin API. */
+static void post_draw(struct drawing *d, struct habits *h)
+{
+    struct action a = action_begin(d, h, 0, draw_moment(d));
+    publish_draw(d, h, &a);
+    a.kind = ACTION_POST;
+    a.width = 1;
+    a.count = (uint32_t)usec_min(a.count, POSTS_MAX);
+    a.size = (uint32_t)usec_max(a.size, PAYLOAD_BYTES_MIN);
     action_add(d, h, a);
 }
 
@@ -464,13 +487,15 @@ void draw_client_actions(struct drawing *d)
     uint32_t greeter_count = DRAW_ONE_OF(d, uint32_t, 0, 1, 3);
     for (uint32_t left = d->world->silent > 0 ? 4 : greeter_count; left > 0; left--)
         greeter_draw(d, &h);
+    for (uint32_t left = draw_percent(d, d->world->meddling) ? 8 : 0; left > 0; left--)
+        post_draw(d, &h);
 
     /* Only a client that returns shows what its session has kept. */
     usec_t end = d->length + USEC_SEC;
     for (uint32_t client = 0; client < client_count; client++) {
         struct action a = action_begin(d, &h, client, end + rng_below(&d->rng, USEC_SEC));
         a.kind = ACTION_RETURN;
-        if (draw_percent(d, 100 - d->world->leaps / 2))
+        if (draw_percent(d, 100 - (d->world->leaps + d->world->restores) / 2))
             scenario_add(d->scenario, a);
     }
 }

@@ -20,10 +20,10 @@ static enum action_kind kind_draw(struct drawing *d)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_SKEW, ACTION_SKEW, ACTION_FULL_LANES);
     if (d->world->faults == FAULTS_REPLIES)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_LOST_REPLIES, ACTION_LOST_REPLIES,
-                           ACTION_SKEW);
+                           ACTION_LOST_REPLIES, ACTION_SKEW);
     if (d->world->faults == FAULTS_SERVICE)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_DRAIN, ACTION_DRAIN, ACTION_STOP,
-                           ACTION_SKEW);
+                           ACTION_SKEW, ACTION_REBALANCE, ACTION_SALVAGE);
     if (d->world->faults == FAULTS_LASTING)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_DISK_HANGS, ACTION_DISK_HANGS,
                            ACTION_SLOW_DISK, ACTION_DELAY, ACTION_DELAY, ACTION_LOSSY, ACTION_CUT,
@@ -51,10 +51,10 @@ static usec_t duration_draw(struct drawing *d, enum action_kind kind)
         return rng_between(&d->rng, 45, 60) * USEC_SEC;
     if (kind == ACTION_RESET_ONE || kind == ACTION_RESET_ALL)
         return draw_scale(d, 16 * USEC_MSEC, 2 * USEC_SEC);
-    if (kind == ACTION_CLOG)
+    if (kind == ACTION_CLOG || kind == ACTION_REBALANCE || kind == ACTION_SALVAGE)
         return draw_scale(d, 250 * USEC_MSEC, 2 * USEC_SEC);
     if (kind == ACTION_LOSSY || kind == ACTION_LOSS_ALL || kind == ACTION_SKEW ||
-        kind == ACTION_FULL_LANES || kind == ACTION_LOST_REPLIES)
+        kind == ACTION_FULL_LANES || kind == ACTION_LOST_REPLIES || kind == ACTION_FULL_QUEUES)
         return draw_scale(d, 4 * USEC_SEC, 40 * USEC_SEC);
     if ((kind == ACTION_POWER || kind == ACTION_ISOLATE) && draw_percent(d, FORGOTTEN_PERCENT))
         return FORGOTTEN_USEC;
@@ -70,6 +70,10 @@ static void fault_add(struct drawing *d, struct action a)
     a.pick = draw_below(d, UINT32_MAX);
     scenario_add(d->scenario, a);
     d->failing_node = a.node;
+
+    /* After a salvage, the nodes keep the queues of groups without members for an hour. */
+    if (a.kind == ACTION_SALVAGE)
+        d->scenario->settings.is_left = false;
     d->faults_until = usec_max(d->faults_until, a.at + a.duration);
 }
 
@@ -141,7 +145,7 @@ static void outage_draw(struct drawing *d)
     /* Clients have more to lose at the node that is left. */
     d->failing_node = first;
     a.node = a.peer = first;
-    a.kind = ACTION_STOP;
+    a.kind = draw_percent(d, 50) ? ACTION_STOP : ACTION_HALT;
     a.at += rng_below(&d->rng, usec_min(a.duration, 5 * USEC_SEC));
     a.duration = 40 * USEC_SEC;
     draw_mark_hot(d, a.at);
@@ -149,21 +153,48 @@ static void outage_draw(struct drawing *d)
         fault_add(d, a);
 }
 
-void draw_faults(struct drawing *d)
+/* The fault lasts from the first actions of the clients on, so that the queues have the time to fill. */
+static void full_queues_draw(struct drawing *d)
+{
+    struct action a = {.kind = ACTION_FULL_QUEUES, .round = d->round};
+    a.node = a.peer = draw_below(d, d->scenario->settings.node_count);
+    a.duration = d->length + draw_scale(d, USEC_SEC, 16 * USEC_SEC);
+    fault_add(d, a);
+    if (draw_percent(d, 30))
+        return;
+
+    a.kind = DRAW_ONE_OF(d, enum action_kind, ACTION_HALT, ACTION_KILL, ACTION_PAUSE,
+                         ACTION_LOST_REPLIES, ACTION_LOST_REPLIES, ACTION_SKEW, ACTION_NO_FILTER);
+    a.node = a.peer = draw_below(d, d->scenario->settings.node_count);
+    fault_draw(d, a);
+}
+
+/* A node that ends at once has to give up all that it has begun. An earlier fault makes that a lot. */
+static void halts_draw(struct drawing *d)
+{
+    usec_t at = USEC_SEC;
+    d->hot_count = 0;
+    for (uint32_t left = 2 + draw_below(d, 3); left > 0; left--) {
+        struct action a = {.round = d->round, .at = at};
+        a.node = a.peer = draw_below(d, d->scenario->settings.node_count);
+        a.kind = DRAW_ONE_OF(d, enum action_kind, ACTION_ISOLATE, ACTION_DEAF, ACTION_DELAY,
+                             ACTION_SLOW_DISK, ACTION_SKEW, ACTION_LOST_REPLIES, ACTION_SALVAGE);
+        a.duration = draw_scale(d, 64 * USEC_MSEC, 4 * USEC_SEC);
+        fault_add(d, a);
+
+        a.kind = ACTION_HALT;
+        a.at += rng_between(&d->rng, a.duration / 2, a.duration);
+        a.duration = 2 * USEC_SEC;
+        fault_add(d, a);
+        draw_mark_hot(d, a.at);
+        at = a.at + a.duration + draw_scale(d, USEC_SEC, 4 * USEC_SEC);
+    }
+    d->length = d->faults_until;
+}
+
+static void random_faults_draw(struct drawing *d)
 {
     uint32_t node_count = d->scenario->settings.node_count;
-    if (d->world->faults == FAULTS_NONE)
-        return;
-    if (d->world->faults == FAULTS_HICCUPS) {
-        hiccups_draw(d);
-        return;
-    }
-
-    if (d->world->faults == FAULTS_MAJORITY) {
-        outage_draw(d);
-        return;
-    }
-
     struct action a = {.round = d->round};
     bool is_alone = d->world->faults == FAULTS_ONE_NODE || d->world->faults == FAULTS_LASTING ||
                     d->world->faults == FAULTS_SERVICE || d->world->faults == FAULTS_REPLIES;
@@ -181,16 +212,49 @@ void draw_faults(struct drawing *d)
     }
 }
 
+void draw_faults(struct drawing *d)
+{
+    if (d->world->faults == FAULTS_HICCUPS)
+        hiccups_draw(d);
+    else if (d->world->faults == FAULTS_MAJORITY)
+        outage_draw(d);
+    else if (d->world->faults == FAULTS_FULL)
+        full_queues_draw(d);
+    else if (d->world->faults == FAULTS_HALTS)
+        halts_draw(d);
+    else if (d->world->faults != FAULTS_NONE)
+        random_faults_draw(d);
+
+    if (d->world->loses_replies)
+        fault_add(d,
+                  (struct action){.kind = ACTION_LOST_REPLIES,
+                                  .round = d->round,
+                                  .node = d->failing_node,
+                                  .duration = usec_max(d->length, d->faults_until) + 8 * USEC_SEC});
+}
+
+/* Each of these requests excuses some losses, so a round has only a few kinds of them. */
+static enum action_kind meddling_kind_draw(struct drawing *d)
+{
+    return DRAW_ONE_OF(d, enum action_kind, ACTION_BROWSE, ACTION_KICK, ACTION_KICK, ACTION_DELETE,
+                       ACTION_PURGE, ACTION_EXPIRE, ACTION_FORGET, ACTION_SUB, ACTION_UNSUB,
+                       ACTION_REWIND, ACTION_REDEFINE, ACTION_RETRY, ACTION_DISCARD);
+}
+
 static void meddling_draw(struct drawing *d)
 {
     const struct settings *s = &d->scenario->settings;
+    enum action_kind kinds[4];
+    for (size_t i = 0; i < countof(kinds); i++)
+        kinds[i] = meddling_kind_draw(d);
+
     for (uint64_t left = draw_scale(d, 4, 31); left > 0; left--) {
-        struct action a = {.round = d->round};
-        a.kind = DRAW_ONE_OF(d, enum action_kind, ACTION_BROWSE, ACTION_BROWSE, ACTION_KICK,
-                             ACTION_KICK, ACTION_DELETE, ACTION_PURGE, ACTION_RETRY);
+        struct action a = {.round = d->round, .kind = kinds[draw_below(d, countof(kinds))]};
         a.at = draw_moment(d);
         a.node = draw_below(d, s->node_count);
         a.client = draw_below(d, s->client_count);
+        a.filter = DRAW_ONE_OF(d, const char *, "t/#", SPARE_FILTER);
+        a.filter = s->client[a.client].group ? s->client[a.client].group : a.filter;
         a.pick = draw_below(d, UINT32_MAX);
         scenario_add(d->scenario, a);
     }

@@ -60,6 +60,12 @@ void settings_format(const struct settings *s, struct buf *out)
         buf_printf(out, ", long turns");
     if (s->has_wrong_clocks)
         buf_printf(out, ", wrong clocks");
+    if (s->is_overloaded)
+        buf_printf(out, ", tiny budgets");
+    if (s->has_presence)
+        buf_printf(out, ", presence");
+    if (s->acknowledges_early)
+        buf_printf(out, ", Durability 2");
     if (s->has_few_indexes)
         buf_printf(out, ", nodes without an index");
     buf_put_u8(out, '\n');

@@ -16,23 +16,25 @@
 #define API_TOKEN "token-of-the-simulated-operator"
 #define QUEUE_NAME "q"
 #define JOB_FILTER "job/#"
+#define SPARE_FILTER "spare" /* no message has this topic */
 
 /* How a client behaves for all its life. */
 struct profile {
     uint32_t version;
     uint32_t expiry_sec; /* 0: a clean session */
     uint32_t keep_alive_sec, receive_max, packet_max;
-    bool has_will, will_has_retain;
+    bool has_will, will_has_retain, will_is_job;
     uint32_t will_qos, will_delay_sec;
     bool has_birth, birth_has_retain; /* it publishes on the topic of its will when it connects */
     uint32_t birth_qos;
+    uint32_t spare_count; /* of the filters without messages in each SUBSCRIBE and UNSUBSCRIBE */
     bool is_eager;        /* it sends before its CONNACK */
     bool resubscribes;    /* when it finds no session */
     bool keeps_pubrecs;   /* that it has not sent, for its next connection */
     usec_t ack_usec;      /* that it takes for a message; USEC_NEVER: it hangs, and only pings */
     usec_t patience_usec; /* for a CONNACK */
     usec_t retry_usec;    /* until it connects again */
-    uint32_t refusal_percent; /* of the jobs of a named queue, which it returns */
+    uint32_t refusal_percent; /* of its jobs, which it answers with an error */
     bool is_visitor;          /* it subscribes to its group with QoS 0 */
     const char *group;        /* its only filter for jobs, or NULL */
 };
@@ -48,6 +50,9 @@ struct settings {
     uint32_t tiny_percent; /* of the internal tables, pages and batches */
     bool has_long_turns;   /* the loops believe that their work has taken long */
     bool has_wrong_clocks;
+    bool has_presence;
+    bool is_overloaded;      /* the budgets are tiny too, so the nodes drop and refuse work */
+    bool acknowledges_early; /* Durability = 2 */
     bool has_queue, has_single_reader;
     uint32_t attempt_max; /* of the named queue */
     bool has_few_indexes; /* some nodes have no replica of the subscriptions, and ask the others */
@@ -64,7 +69,7 @@ enum action_kind {
     ACTION_KIND_COUNT
 };
 
-enum topic_family { TOPIC_PLAIN, TOPIC_JOB, TOPIC_STATE, TOPIC_COMMAND };
+enum topic_family { TOPIC_PLAIN, TOPIC_JOB, TOPIC_STATE, TOPIC_COMMAND, TOPIC_FOREIGN_STATE };
 
 enum leave {
     LEAVE_DISCONNECT,
@@ -118,6 +123,11 @@ static inline bool action_is_of_client(const struct action *a)
 static inline bool action_is_fault(const struct action *a)
 {
     return a->kind >= ACTION_KILL;
+}
+
+static inline bool action_begins_round(const struct action *a)
+{
+    return a->kind >= ACTION_LEAP;
 }
 
 void scenario_add(struct scenario *s, struct action a);

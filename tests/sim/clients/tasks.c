@@ -39,11 +39,13 @@ void tasks_drop(struct sim_client *c)
         task_free(c, t);
 }
 
-static const char *topic_of(const struct sim_client *c, enum topic_family family, uint32_t number)
+const char *topic_of(const char *client, enum topic_family family, uint32_t number)
 {
     char text[32];
     if (family == TOPIC_STATE)
-        snprintf(text, sizeof text, "state/%s", c->name);
+        snprintf(text, sizeof text, "state/%s", client);
+    else if (family == TOPIC_FOREIGN_STATE)
+        snprintf(text, sizeof text, "state/%c", 'a' + number);
     else if (family == TOPIC_COMMAND)
         snprintf(text, sizeof text, "cmd/%c", 'a' + number);
     else
@@ -59,7 +61,7 @@ static void publishes_add(struct sim_client *c, const struct action *a)
                                 .expiry = c->profile->version == 5 ? a->expiry_sec : 0,
                                 .size = a->size};
     for (uint32_t i = 0; i < a->width * a->depth; i++) {
-        line.topic = topic_of(c, a->family, a->topic + i / a->depth);
+        line.topic = topic_of(c->name, a->family, a->topic + i / a->depth);
         task_add(c, (struct task){.line = line});
     }
 }
@@ -68,7 +70,7 @@ static void subscribe_add(struct sim_client *c, const struct action *a)
 {
     struct history_line line = {.kind = HISTORY_UNSUBSCRIBE, .topic = a->filter};
     if (!a->filter)
-        line.topic = topic_of(c, TOPIC_COMMAND, a->client);
+        line.topic = topic_of(c->name, TOPIC_COMMAND, a->client);
     if (a->kind == ACTION_SUBSCRIBE) {
         line.kind = HISTORY_SUBSCRIBE;
         line.qos = a->qos;
@@ -117,11 +119,11 @@ void client_greet(struct sim_client *c, const char *filter)
     if (c->state != CLIENT_CONNECTED || c->greets_until <= sys_now() || c->task_count > 0)
         return;
 
-    const char *topic = strpbrk(filter, "+#") ? topic_of(c, TOPIC_PLAIN, 0) : filter;
+    const char *topic = strpbrk(filter, "+#") ? topic_of(c->name, TOPIC_PLAIN, 0) : filter;
     if (filter[0] == '$')
-        topic = topic_of(c, TOPIC_JOB, 0);
+        topic = topic_of(c->name, TOPIC_JOB, 0);
     else if (strcmp(filter, "state/#") == 0)
-        topic = topic_of(c, TOPIC_STATE, 0);
+        topic = topic_of(c->name, TOPIC_STATE, 0);
     client_publish(c, (struct history_line){.kind = HISTORY_PUBLISH,
                                             .topic = topic,
                                             .qos = c->greeting_qos,
@@ -144,7 +146,7 @@ void tasks_open(struct sim_client *c, bool has_session)
             opening_add(c, t->line);
     if (c->profile->has_birth)
         opening_add(c, (struct history_line){.kind = HISTORY_PUBLISH,
-                                             .topic = topic_of(c, TOPIC_STATE, 0),
+                                             .topic = topic_of(c->name, TOPIC_STATE, 0),
                                              .qos = c->profile->birth_qos,
                                              .retain = c->profile->birth_has_retain,
                                              .size = BIRTH_BYTES});
@@ -166,6 +168,7 @@ static void subscribe_send(struct sim_client *c, struct history_line line)
 
     c->last_filter = line.topic;
     line.packet = exchanges_next_id(c);
+    line.count = c->profile->spare_count;
     client_record(c, line);
     wire_put_subscribe(&c->out, c->profile->version, &line);
 }

@@ -65,7 +65,7 @@ static void packet_put(struct buf *out, enum packet_type type, uint32_t flags, s
     buf_deinit(body);
 }
 
-static void payload_put(struct buf *out, const struct history_line *line)
+void wire_put_payload(struct buf *out, const struct history_line *line)
 {
     if (line->size == 0)
         return;
@@ -95,7 +95,7 @@ void wire_put_connect(struct buf *out, const struct history_line *connect,
         properties_put(&body, connect->version, &properties);
         name_put(&body, will->topic);
         buf_put_u16(&body, (uint16_t)will->size);
-        payload_put(&body, will);
+        wire_put_payload(&body, will);
     }
     packet_put(out, PACKET_CONNECT, 0, &body);
 }
@@ -109,8 +109,16 @@ void wire_put_publish(struct buf *out, uint32_t version, const struct history_li
         buf_put_u16(&body, (uint16_t)id);
     property_put(&properties, PROPERTY_MESSAGE_EXPIRY, line->expiry);
     properties_put(&body, version, &properties);
-    payload_put(&body, line);
+    wire_put_payload(&body, line);
     packet_put(out, PACKET_PUBLISH, line->dup << 3 | line->qos << 1 | line->retain, &body);
+}
+
+static void filter_put(struct buf *out, const char *filter, const struct history_line *line)
+{
+    name_put(out, filter);
+    if (line->kind == HISTORY_SUBSCRIBE)
+        buf_put_u8(out, (uint8_t)(line->qos | line->no_local << 2 | line->as_published << 3 |
+                                  line->handling << 4));
 }
 
 void wire_put_subscribe(struct buf *out, uint32_t version, const struct history_line *line)
@@ -120,10 +128,16 @@ void wire_put_subscribe(struct buf *out, uint32_t version, const struct history_
     buf_put_u16(&body, (uint16_t)line->packet);
     property_put(&properties, PROPERTY_SUBSCRIPTION_IDENTIFIER, line->identifier);
     properties_put(&body, version, &properties);
-    name_put(&body, line->topic);
-    if (is_subscribe)
-        buf_put_u8(&body, (uint8_t)(line->qos | line->no_local << 2 | line->as_published << 3 |
-                                    line->handling << 4));
+    for (uint32_t i = 0; i < line->count; i++) {
+        char filter[32];
+        bool may_share = !line->no_local; /* MQTT-3.8.3-4 */
+        snprintf(filter, sizeof filter, "%st/" SPARE_FILTER "%u",
+                 may_share && i % 8 == 1 ? "$share/s/" : "", i);
+        if (may_share && i == 2)
+            str_copy(filter, sizeof filter, STR("$queue/" SPARE_FILTER)); /* it does not exist */
+        filter_put(&body, filter, line);
+    }
+    filter_put(&body, line->topic, line);
     packet_put(out, is_subscribe ? PACKET_SUBSCRIBE : PACKET_UNSUBSCRIBE, 2, &body);
 }
 
@@ -262,8 +276,10 @@ bool wire_take(struct str *input, uint32_t version, struct packet *out)
         properties_take(&body, version, out);
     } else if (out->type != PACKET_PINGRESP) {
         out->id = out->type == PACKET_DISCONNECT ? 0 : number_take(&body, 2);
-        if (out->type == PACKET_SUBACK || out->type == PACKET_UNSUBACK)
+        if (out->type == PACKET_SUBACK || out->type == PACKET_UNSUBACK) {
             properties_take(&body, version, out);
+            (void)bytes_take(&body, usec_until(1, body.n)); /* the codes of the spare filters */
+        }
         out->code = body.n > 0 ? number_take(&body, 1) : 0;
     }
     return true;

@@ -40,6 +40,7 @@ void wire_put_connect(struct buf *out, const struct history_line *connect,
 void wire_put_publish(struct buf *out, uint32_t version, const struct history_line *line,
                       uint32_t id);
 void wire_put_subscribe(struct buf *out, uint32_t version, const struct history_line *line);
+void wire_put_payload(struct buf *out, const struct history_line *line);
 
 /* PUBACK, PUBREC, PUBREL or PUBCOMP. */
 void wire_put_ack(struct buf *out, enum packet_type type, uint32_t id);

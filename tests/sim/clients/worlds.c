@@ -52,10 +52,24 @@ const struct world worlds[] = {
      .impatient = 30, .straddling = 20},
     {"reshuffle", "ranges split, merge and move all the time, and some requests to them fail",
      .weight = 3, .faults = FAULTS_REPLIES, .retained = 35, .leaving = 30, .moving = 25,
-     .members = 35, .impatient = 10, .reshaping = 80, .meddling = 20, .bustling = 50},
+     .members = 35, .impatient = 10, .reshaping = 80, .meddling = 50, .bustling = 50},
     {"helpdesk", "an operator drains nodes, disconnects clients and deletes their data",
      .weight = 3, .faults = FAULTS_SERVICE, .retained = 30, .leaving = 20, .moving = 15,
-     .members = 40, .impatient = 30, .careful = 30, .meddling = 100},
+     .members = 40, .impatient = 30, .careful = 30, .meddling = 100, .bustling = 30},
+    {"crowded", "full queues refuse or delay their publishers", .weight = 3, .faults = FAULTS_FULL,
+     .retained = 20, .leaving = 20, .moving = 10, .members = 60, .impatient = 10, .meddling = 40},
+    {"shutdowns", "busy nodes end at once, at a second signal", .weight = 3, .faults = FAULTS_HALTS,
+     .retained = 40, .leaving = 20, .moving = 15, .members = 40, .impatient = 10, .meddling = 50,
+     .bustling = 70, .straddling = 50},
+    {"recovery", "the operator restores a backup, and some requests to the stores fail",
+     .weight = 2, .faults = FAULTS_REPLIES, .retained = 35, .leaving = 30, .moving = 15,
+     .members = 35, .impatient = 10, .reshaping = 30, .restores = 100},
+    {"overload", "the nodes have tiny budgets, and drop or refuse what exceeds them", .weight = 2,
+     .faults = FAULTS_ANY, .is_overloaded = true, .retained = 35, .leaving = 30, .moving = 20,
+     .members = 30, .impatient = 20, .meddling = 25, .bustling = 50},
+    {"mishaps", "faults overlap, and requests to the stores fail all the time", .weight = 3,
+     .faults = FAULTS_ANY, .loses_replies = true, .retained = 40, .leaving = 25, .moving = 20,
+     .members = 50, .impatient = 20, .meddling = 60, .straddling = 20},
     {"steady", "patient clients, as scripts/torture has them", .weight = 1,
      .faults = FAULTS_ONE_NODE, .is_patient = true, .retained = 50, .leaving = 15, .moving = 12,
      .members = 40},
@@ -130,11 +144,17 @@ static void cluster_draw(struct drawing *d, struct settings *s)
     s->tiny_percent = DRAW_ONE_OF(d, uint32_t, 0, 0, 30, 70, 100);
     if (d->world->faults == FAULTS_LASTING) /* the model expects answers within a second there */
         s->tiny_percent = 0;
+    s->is_overloaded = d->world->is_overloaded;
     s->has_long_turns = draw_percent(d, 30);
     s->has_wrong_clocks = draw_percent(d, 40);
     s->has_few_indexes = s->node_count > 3 && draw_percent(d, 50);
     s->has_own_topics = draw_percent(d, d->world->direct);
-    s->is_left = draw_percent(d, 20);
+    s->is_left = draw_percent(d, d->world->faults == FAULTS_REPLIES ? 70 : 20);
+    s->has_presence = draw_percent(d, 10);
+
+    /* In the other worlds, it may rightly lose messages with a node. */
+    if (d->world->faults == FAULTS_NONE || d->world->faults == FAULTS_REPLIES)
+        s->acknowledges_early = d->world->restores == 0 && draw_percent(d, 15);
     s->jitter_usec = DRAW_ONE_OF(d, usec_t, 0, 4 * USEC_MSEC, 40 * USEC_MSEC);
 }
 
@@ -149,6 +169,11 @@ static void actions_draw(struct drawing *d)
         usec_t usec = draw_scale(d, 300 * USEC_SEC, 5 * 86400 * USEC_SEC);
         scenario_add(d->scenario,
                      (struct action){.kind = ACTION_LEAP, .round = d->round, .duration = usec});
+    }
+    if (d->round > 0 && draw_percent(d, d->world->restores)) {
+        uint32_t pick = draw_below(d, UINT32_MAX);
+        scenario_add(d->scenario,
+                     (struct action){.kind = ACTION_RESTORE, .round = d->round, .pick = pick});
     }
     draw_faults(d);
     draw_operator(d);

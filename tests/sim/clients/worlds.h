@@ -14,7 +14,9 @@ enum fault_mix {
     FAULTS_REPLIES,  /* some requests to the stores fail */
     FAULTS_LASTING,  /* one in each round, for so long that the cluster must get used to it */
     FAULTS_MAJORITY, /* for so long that requests to the stores fail */
-    FAULTS_SERVICE,  /* a node is drained or stopped, or some connections are late */
+    FAULTS_SERVICE, /* the operator moves clients or repairs routes, or some connections are late */
+    FAULTS_FULL,    /* the queues are full, and another fault may join */
+    FAULTS_HALTS,   /* nodes end at once, often while their work is stuck */
     FAULTS_ANY,
 };
 
@@ -24,7 +26,9 @@ struct world {
     uint32_t weight; /* among the worlds */
     enum fault_mix faults;
     bool is_threaded; /* each node has three loops, which are preempted */
-    bool is_patient;  /* its clients wait for each CONNACK, and end their connections in order */
+    bool is_overloaded;
+    bool loses_replies; /* all the time, beside its other faults */
+    bool is_patient;    /* its clients wait for each CONNACK, and end their connections in order */
 
     /* In percent. */
     uint32_t retained; /* of the publishes */
@@ -37,6 +41,7 @@ struct world {
     uint32_t impatient; /* of the clients, which wait at most some seconds for a CONNACK */
     uint32_t direct;    /* of the worlds, in which each device mostly subscribes to its own topic */
     uint32_t leaps;     /* of the later rounds */
+    uint32_t restores;  /* of the later rounds */
     uint32_t meddling;  /* of the rounds, in which the operator deals with clients */
     uint32_t reshaping; /* of the rounds, in which the operator changes dozens of ranges */
     uint32_t bustling;  /* of the rounds, in which each client has a routine */

@@ -12,8 +12,10 @@
 #define BUSY_PACKETS 60 /* in that time, and the next second */
 
 #define RETURN_USEC (5 * USEC_SEC) /* from the end of a fault until the nodes have noticed */
+#define SERVER_BUSY 0x89
 #define SESSION_TAKEN_OVER 0x8E
 #define PACKET_TOO_LARGE 0x95
+#define QUOTA_EXCEEDED 0x97
 
 /* LIMITS, "How long a publish waits". */
 #define ANSWER_USEC_MAX_IN_FAILURE (30 * USEC_SEC)
@@ -74,6 +76,17 @@ static bool follows_abandoned_connect(const struct model *m, const struct connec
     return false;
 }
 
+/* It has given up a CONNECT that may still wait at a node for its turn. */
+static bool has_throttled_rival(const struct connection *c)
+{
+    for (const struct connection *early = c->previous;
+         early && early->connect->at + MODEL_THROTTLE_USEC_MAX + MODEL_PROMPT_USEC > c->connect->at;
+         early = early->previous)
+        if (early->accepted_at == USEC_NEVER && may_be_throttled(c))
+            return true;
+    return may_be_throttled(c) && c->previous->accepted_at == USEC_NEVER;
+}
+
 /* CLIENTS, "When a node fails": a passing failure closes the connection, and is never a refusal or a reason
  * to stop. */
 static void check_reason(struct model *m, const struct connection *c)
@@ -81,7 +94,7 @@ static void check_reason(struct model *m, const struct connection *c)
     const char *kind = c->session ? "disconnected: by an older connection" : "refused: for good";
     if (c->session && follows_abandoned_connect(m, c))
         kind = "after an abandoned CONNECT";
-    if (c->session && may_be_throttled(c) && c->previous->accepted_at == USEC_NEVER)
+    if (c->session && has_throttled_rival(c))
         kind = "disconnected: by its throttled CONNECT";
     if (c->code == SESSION_TAKEN_OVER || (c->code != 0 && !c->session))
         model_report(m, c->ended_at, kind, "node %u ends connection %u of %s with code 0x%02X",
@@ -157,6 +170,10 @@ static void check_end(struct model *m, const struct connection *c)
     if (c->code == PACKET_TOO_LARGE && c->connect->size != 0 && is_single_reader(c->client))
         return;
 
+    /* It does so too "after `queue set`". */
+    if (is_single_reader(c->client) && has_intervened(m, HISTORY_REWIND, end))
+        return;
+
     /* OPERATE, "A node is sick": "it disconnects clean sessions that subscribe with QoS 1 or 2". */
     if (c->session && !is_persistent(c) && may_still_be_sick(m, c->connect->node, c->ended_at))
         return;
@@ -164,6 +181,8 @@ static void check_end(struct model *m, const struct connection *c)
     const char *special = is_healthy(m, end) ? NULL : open_retained_kind(m, c);
     if (c->session && !is_healthy(m, end) && is_single_reader(c->client))
         special = "disconnected: single reader, another node fails";
+    if (c->code == SERVER_BUSY && is_healthy(m, end) && is_single_reader(c->client))
+        special = "disconnected: single reader, its range moves";
     if (c->session && !is_persistent(c) &&
         (has_just_recovered(m, c->ended_at) || has_fault_named(m, "small-packets", end)))
         special = "disconnected: another node is half broken or returns";
@@ -177,7 +196,7 @@ static void check_end(struct model *m, const struct connection *c)
     if (!c->session && c->previous && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX &&
         (is_healthy(m, end) || has_open_requests(c->previous)))
         special = "refused: behind its previous connection";
-    if (may_be_throttled(c) && c->previous->accepted_at == USEC_NEVER)
+    if (has_throttled_rival(c))
         special = "disconnected: by its throttled CONNECT";
     model_report(m, c->ended_at,
                  special ? special
@@ -201,6 +220,14 @@ static bool follows_contended(const struct model *m, const struct connection *c,
     return false;
 }
 
+static bool follows_repeated_exchanges(const struct connection *c, const struct history_line *sent)
+{
+    size_t count = 0;
+    array_each (r, c->requests)
+        count += r->line <= sent && r->line->dup && r->line->qos == 2;
+    return count > BUSY_PACKETS;
+}
+
 /* GUARANTEES, "Overload": a packet waits for those before it in its connection. So its time counts from
  * the last of their answers. */
 static void check_wait(struct model *m, const struct connection *c, const struct history_line *sent,
@@ -219,6 +246,8 @@ static void check_wait(struct model *m, const struct connection *c, const struct
     (void)circumstances(m, usec <= limit ? "slow" : "held up", wait, kind);
     if (follows_contended(m, c, sent))
         str_copy(kind, sizeof kind, STR("held up: two writers"));
+    else if (follows_repeated_exchanges(c, sent))
+        str_copy(kind, sizeof kind, STR("held up: repeated QoS 2"));
     model_report(m, wait.until, kind, "%s waits %.1f s for the answer to its packet of %.6f",
                  c->client->name, (double)usec / 1e6, (double)sent->at / 1e6);
 }
@@ -231,6 +260,11 @@ static void check_request(struct model *m, const struct connection *c, const str
 
     /* CLIENTS, "When a node fails": only the publish of a clean session is refused for a passing failure. */
     if (r->code < 0x80 || (is_at_failure && r->line->kind == HISTORY_PUBLISH && !is_persistent(c)))
+        return;
+
+    /* QUEUES, "A full queue": "A client of MQTT 5 gets PUBACK 0x97". */
+    if (r->code == QUOTA_EXCEEDED && r->line->kind == HISTORY_PUBLISH &&
+        has_fault_named(m, "full-queues", wait))
         return;
 
     model_report(m, r->answered_at,

@@ -92,6 +92,14 @@ usec_t intervened_at(const struct model *m, const struct client *client, enum hi
     return USEC_NEVER;
 }
 
+bool has_intervened(const struct model *m, enum history_kind kind, struct span s)
+{
+    array_each (line, m->interventions)
+        if (line->kind == kind && spans_meet((struct span){line->at, settled_at(m, line->at)}, s))
+            return true;
+    return false;
+}
+
 usec_t ejected_at(const struct model *m, const struct client *client, struct span s)
 {
     return usec_min(intervened_at(m, client, HISTORY_KICK, s),

@@ -76,7 +76,7 @@ static bool may_wait_after_failures(const struct model *m, const struct group *g
 {
     unsigned count = 0;
     array_each (d, msg->deliveries)
-        count += d->is_returned;
+        count += d->is_returned && is_queue(g);
     array_each (c, m->connections) {
         if (c->ended_at < msg->effect.from || c->ended_at >= at || !is_member(g, c))
             continue;
@@ -112,10 +112,12 @@ static uint64_t held_max(const struct model *m, const struct group *g, usec_t at
     return count;
 }
 
+/* MQTT-4.8.2-6: a shared subscription discards what a member refuses. QUEUES, "Reading": in a named queue, "A PUBACK
+ * of 0x80 or more returns the message". */
 static bool is_finished(const struct group *g, const struct message *msg)
 {
     array_each (d, msg->deliveries)
-        if (d->group == g && !d->is_returned &&
+        if (d->group == g && !(d->is_returned && is_queue(g)) &&
             (d->line->qos != 1 || d->acknowledged_at != USEC_NEVER))
             return true;
     return false;
@@ -140,6 +142,8 @@ static void check_due(struct model *m, const struct group *g, const struct messa
     /* QUEUES: "It exists without readers", and "stores messages of every QoS". */
     usec_t kept = is_queue(g) ? USEC_NEVER : kept_until(g, msg->effect.from);
     bool is_stored = is_queue(g) ? g->declared_at < msg->effect.from : msg->line->qos > 0;
+    if (is_queue(g) && has_fault_named(m, "no-filter", msg->effect))
+        return;
     if (!msg->is_certain || !is_stored || kept <= msg->effect.until || msg->line->size == 0)
         return;
 
@@ -201,19 +205,28 @@ static bool is_settled(const struct model *m, const struct delivery *d)
 {
     usec_t done_at = d->line->qos == 0 ? d->line->at : turn_at(d->connection, d->acknowledged_at);
     usec_t at = usec_add(done_at, MODEL_PROMPT_USEC);
-    return !d->is_returned && at < d->connection->ended_at && !d->connection->has_stalled &&
-           is_healthy(m, (struct span){d->message->effect.from, at});
+    return !(d->is_returned && is_queue(d->group)) && at < d->connection->ended_at &&
+           !d->connection->has_stalled && is_healthy(m, (struct span){d->message->effect.from, at});
+}
+
+/* QUEUES, "Rewinding": "The kept messages from that time on wait again". And `queue set` "delivers the
+ * messages in flight again". */
+static bool may_be_rewound(const struct model *m, const struct delivery *d)
+{
+    return is_queue(d->group) &&
+           has_intervened(m, HISTORY_REWIND, (struct span){d->message->effect.from, d->line->at});
 }
 
 static void check_repetitions(struct model *m, const struct group *g, const struct message *msg)
 {
     const struct delivery *first = NULL;
     array_each (d, msg->deliveries) {
-        if (d->group != g)
+        if (d->group != g || may_be_rewound(m, d))
             continue;
 
         bool is_one_exchange = msg->connection->session == msg->last_connection->session;
-        if (first && first->line->qos == 2 && is_one_exchange && !is_will(msg))
+        if (first && first->line->qos == 2 && is_one_exchange && !is_will(msg) &&
+            !may_be_interrupted(m, first, d->line->at))
             model_report(m, d->line->at,
                          msg->send_count > 1 ? "twice: QoS 2, repeated publish"
                                              : "twice: group, QoS 2",
@@ -251,7 +264,7 @@ static bool may_be_overtaken(const struct model *m, const struct delivery *d)
     usec_t sent_at = d->message->effect.from;
     if (d->message->send_count > 1 && kept_until(d->group, sent_at) == sent_at)
         return true;
-    if (end_at_broker(m, c).from <= d->line->at)
+    if (end_at_broker(m, c).from <= d->line->at || may_be_rewound(m, d))
         return true;
     return d->line->qos == 2 && c->accepted_at > d->message->effect.from;
 }
@@ -284,6 +297,8 @@ static void check_lanes(struct model *m, const struct group *g)
                 early->line->qos > late->line->qos || d->line->qos > before->line->qos
                     ? "order: group, QoS 1 passes QoS 2"
                     : "order: group";
+            if (early->send_count > 1)
+                kind = "order: repeated publish";
             if (d->line->dup && before->line->qos == 2)
                 kind = "order: group, QoS 2 passes a returned job";
             if (is_too_large_for_a_member(g, early))

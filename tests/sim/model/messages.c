@@ -45,6 +45,14 @@ bool is_left_behind(const struct model *m, const struct message *msg)
            usec_add(next->accepted_at, MODEL_PROMPT_USEC) < f->ended_at;
 }
 
+/* GUARANTEES, "The rule": "A restore can repeat or lose a QoS 2 message whose exchange it interrupts." */
+bool may_be_interrupted(const struct model *m, const struct delivery *d, usec_t until)
+{
+    usec_t done_at = usec_add(d->acknowledged_at, MODEL_PROMPT_USEC);
+    return done_at > d->connection->ended_at &&
+           has_fault_named(m, "restore", (struct span){d->line->at, until});
+}
+
 bool has_rival(const struct message *msg, struct span s)
 {
     array_each (other, msg->topic->messages)
@@ -72,6 +80,11 @@ static void publish_derive(const struct model *m, struct message *msg)
         /* DIFFERENCES, "Publishing": "When a publish fails although a subscriber has the message or may
          * still get it, the broker does not refuse it." */
         msg->is_impossible = msg->is_refused && msg->send_count == 1;
+
+        /* QUEUES, "A full queue": it can reach other subscribers if "it was on its way before the queue
+         * reached 80 %". */
+        if (has_fault_named(m, "full-queues", msg->effect))
+            msg->is_impossible = false;
         return;
     }
 
@@ -80,6 +93,12 @@ static void publish_derive(const struct model *m, struct message *msg)
     msg->effect =
         (struct span){sent_at, settled_at(m, turn_at(msg->last_connection, last_sent_at))};
     msg->is_certain = is_healthy(m, msg->effect) && has_reached_node(msg, msg->effect.until);
+}
+
+static bool may_be_sent_away(const struct model *m, struct span served)
+{
+    return has_fault_named(m, "stop", served) || has_fault_named(m, "halt", served) ||
+           has_fault_named(m, "drain", served) || has_fault_named(m, "rebalance", served);
 }
 
 /* MQTT-3.1.2-8, and MQTT-3.1.3-9 for the Will Delay Interval. */
@@ -111,10 +130,12 @@ static void will_derive(const struct model *m, struct message *will)
 
     /* GUARANTEES, "The picture of a connected application": at a stop or a drain, the will of a persistent
      * session "waits 30 seconds for the client". */
-    struct span served = {c->connect->at, end.until};
-    bool may_wait = is_persistent(c) &&
-                    (has_fault_named(m, "stop", served) || has_fault_named(m, "drain", served));
-    will->is_certain = c->session && !is_withdrawn && !may_return && !may_wait &&
+    bool may_wait =
+        is_persistent(c) && may_be_sent_away(m, (struct span){c->connect->at, end.until});
+
+    /* QUEUES, "A full queue": "Nobody can repeat a will". It may be dropped and counted. */
+    bool may_be_dropped = has_fault_named(m, "full-queues", will->effect);
+    will->is_certain = c->session && !is_withdrawn && !may_return && !may_wait && !may_be_dropped &&
                        will->effect.until <= m->ended_at && (will->line->qos > 0 || is_calm);
 }
 

@@ -5,6 +5,8 @@
 /* The log sums up the drops of five seconds. */
 #define LOGGED_USEC (6 * USEC_SEC)
 
+#define DURABILITY_OF_MEMORY 2
+
 struct tally {
     uint64_t missing_count;
     const struct message *first_missing;
@@ -273,7 +275,9 @@ static bool is_cause_possible(const struct model *m, const struct client *client
     if (has_cause(drop, "node_failed"))
         return !is_healthy(m, when);
     if (has_cause(drop, "queue_limit"))
-        return m->queue_limit != 0 || drop->qos == 0;
+        return m->queue_limit != 0 || drop->qos == 0 || has_fault_named(m, "full-queues", when);
+    if (has_cause(drop, "not_stored"))
+        return m->durability == DURABILITY_OF_MEMORY && !is_healthy(m, when);
     return has_cause(drop, "session_expired") || has_cause(drop, "message_expired") ||
            has_cause(drop, "group_ended") || has_cause(drop, "oversize");
 }

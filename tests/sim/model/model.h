@@ -140,7 +140,7 @@ struct model {
     struct history *history;
     struct check_result *result;
     struct arena arena;
-    uint32_t node_count, queue_limit;
+    uint32_t node_count, queue_limit, durability;
     usec_t recovery_usec, ended_at;
     ARRAY(struct client) clients;
     ARRAY(struct connection) connections;
@@ -149,8 +149,9 @@ struct model {
     ARRAY(struct group) groups;
     ARRAY(struct fault) faults;
     ARRAY(const struct history_line) quiets;
-    ARRAY(const struct history_line) inspections; /* of the operator */
-    struct map index;                             /* of read.c */
+    ARRAY(const struct history_line) inspections;   /* of the operator */
+    ARRAY(const struct history_line) interventions; /* that concern no single client */
+    struct map index;                               /* of read.c */
 
     /* What the next findings are about. Each may be NULL. */
     struct focus {
@@ -257,6 +258,9 @@ usec_t settled_at(const struct model *m, usec_t sent_at);
 usec_t intervened_at(const struct model *m, const struct client *client, enum history_kind kind,
                      struct span s);
 
+/* Tells the same of a request that concerns no single client. */
+bool has_intervened(const struct model *m, enum history_kind kind, struct span s);
+
 /* The same for all requests that end a connection. */
 usec_t ejected_at(const struct model *m, const struct client *client, struct span s);
 
@@ -296,6 +300,7 @@ static inline bool has_rival_before(const struct connection *c)
 
 /* LOGINS, "Failed logins and reconnect loops": a client whose connections end "more than 20 times, and more
  * often than every 3 s, waits up to 5 s at each CONNECT." */
+#define MODEL_THROTTLE_USEC_MAX (5 * USEC_SEC)
 bool may_be_throttled(const struct connection *c);
 
 /* GUARANTEES, "Overload": a packet waits for those before it in its connection. Returns when it is the turn
@@ -325,6 +330,9 @@ bool may_be_late(const struct model *m, const struct message *msg);
 
 /* Tells whether that node must have learnt of the move before it has read the message. */
 bool is_left_behind(const struct model *m, const struct message *msg);
+
+/* Tells whether a restore may have interrupted the exchange of QoS 2 of this delivery before then. */
+bool may_be_interrupted(const struct model *m, const struct delivery *d, usec_t until);
 
 /* Tells whether another client may have written a retained message to its topic in the span. */
 bool has_rival(const struct message *msg, struct span s);

@@ -305,6 +305,7 @@ static void read_line(struct model *m, const struct history_line *line)
     if (line->kind == HISTORY_CLUSTER) {
         m->node_count = line->count;
         m->queue_limit = line->limit;
+        m->durability = line->code;
         m->recovery_usec = line->delay > 0 ? line->delay * USEC_SEC : MODEL_RECOVERY_USEC;
     } else if (line->kind == HISTORY_QUEUE) {
         read_queue(m, line);
@@ -313,9 +314,11 @@ static void read_line(struct model *m, const struct history_line *line)
     } else if (line->kind == HISTORY_DROPPED) {
         struct client *client = client_ensure(m, line->client);
         array_add(m, client->drops, line);
-    } else if (line->kind >= HISTORY_KICK && line->kind <= HISTORY_PURGE) {
+    } else if (line->kind >= HISTORY_KICK && line->kind <= HISTORY_UNSUB) {
         struct client *client = client_ensure(m, line->client);
         array_add(m, client->interventions, line);
+    } else if (line->kind == HISTORY_FORGET || line->kind == HISTORY_REWIND) {
+        array_add(m, m->interventions, line);
     } else if (line->kind == HISTORY_QUIET) {
         array_add(m, m->quiets, line);
     } else if (line->kind >= HISTORY_READY && line->kind <= HISTORY_VOTERS) {

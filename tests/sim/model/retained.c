@@ -74,10 +74,17 @@ static const struct message *replacement_of(const struct model *m, const struct 
     return NULL;
 }
 
+/* API, `DELETE /retain`: "removes retained messages that are older than that". */
+static bool may_be_gone(const struct model *m, const struct message *msg, usec_t at)
+{
+    return may_have_expired(msg, at) ||
+           has_intervened(m, HISTORY_FORGET, (struct span){msg->effect.from, at});
+}
+
 static bool may_be_empty(const struct model *m, const struct state *s)
 {
     array_each (msg, s->topic->messages)
-        if (is_write(msg, s->at) && (msg->line->size == 0 || may_have_expired(msg, s->at)) &&
+        if (is_write(msg, s->at) && (msg->line->size == 0 || may_be_gone(m, msg, s->at)) &&
             !replacement_of(m, s, msg))
             return true;
     return replacement_of(m, s, NULL) == NULL;
@@ -96,6 +103,15 @@ static bool is_held_up(const struct message *msg)
 {
     return msg->line->qos == 0 && msg->deliveries.count > 0 &&
            msg->deliveries.at[0]->line->at > usec_add(msg->effect.until, MODEL_PROMPT_USEC);
+}
+
+/* A will waits for the messages of its connection. */
+static bool is_behind_held_up(const struct model *m, const struct message *will)
+{
+    array_each (msg, m->messages)
+        if (msg->connection == will->connection && msg->line->retain && is_held_up(msg))
+            return true;
+    return false;
 }
 
 /* A message that has reached a subscriber was read, so a DISCONNECT behind it explains nothing. */
@@ -128,6 +144,8 @@ static void describe(const struct model *m, const struct state *s, const struct 
         what = ": closed after a hang";
     else if (old && !old->connection->session)
         what = ": connection without CONNACK";
+    else if (newer && is_will(newer) && is_behind_held_up(m, newer))
+        what = ": QoS 0, held up by two writers";
     else if (old && is_will(old))
         what = ": will";
     else if (old && newer && old->connection == newer->connection && !is_will(newer) &&
@@ -184,7 +202,7 @@ static bool may_be_hidden(const struct model *m, const struct state *s, const st
     array_each (msg, s->topic->messages) {
         if (!is_write(msg, s->at))
             continue;
-        if (may_have_expired(msg, s->at) || may_be_too_large(msg, c->client) ||
+        if (may_be_gone(m, msg, s->at) || may_be_too_large(msg, c->client) ||
             (sub->line->no_local && msg->connection->client == c->client))
             return true;
 
@@ -192,7 +210,10 @@ static bool may_be_hidden(const struct model *m, const struct state *s, const st
         if (is_persistent(c) && msg->line->size > COMPARED_BYTES_MAX)
             return true;
     }
-    return m->queue_limit != 0 || may_be_purged(m, c->client, (struct span){0, s->at});
+
+    struct span so_far = {0, s->at};
+    return m->queue_limit != 0 || has_fault_named(m, "full-queues", so_far) ||
+           may_be_purged(m, c->client, so_far);
 }
 
 static bool may_be_half_cleared(const struct model *m, const struct state *s)
@@ -220,6 +241,13 @@ static bool may_be_lost_push(const struct model *m, const struct state *s,
 {
     return is_persistent(c) && (s->stored->line->qos == 0 || sub->line->qos == 0) &&
            !is_healthy(m, s->stored->effect);
+}
+
+static bool is_behind_long_backlog(const struct delivery *d)
+{
+    return d->message && d->line->qos > 0 && is_persistent(d->connection) &&
+           d->line->at > usec_add(d->message->effect.until, 2 * MODEL_PROMPT_USEC) &&
+           d->connection->accepted_at < d->message->effect.from;
 }
 
 static bool is_in_a_group(const struct client *client)
@@ -267,6 +295,8 @@ static void check_picture(struct model *m, const struct state *s, const struct c
         str_copy(kind, sizeof kind, STR(LOST_PUSH));
     else if (went_to_earlier_connection(s->stored, c))
         str_copy(kind, sizeof kind, STR("wrong picture: resumed session"));
+    else if (s->stored->line->qos == 0 && is_behind_long_backlog(last))
+        str_copy(kind, sizeof kind, STR("wrong picture: QoS 0 passes a long backlog"));
     else if (is_in_a_group(c->client))
         str_copy(kind, sizeof kind, STR("wrong picture: member of a group"));
     model_report(m, s->at, kind, "%s ends with message %u on %s, and the store with %u",

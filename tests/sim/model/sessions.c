@@ -7,14 +7,13 @@
 
 #define THROTTLE_COUNT 20
 #define THROTTLE_INTERVAL_USEC (3 * USEC_SEC)
-#define THROTTLE_USEC_MAX (5 * USEC_SEC)
 
 bool may_be_throttled(const struct connection *c)
 {
     usec_t debt = 0;
     for (const struct connection *early = c->previous; early; early = early->previous) {
         debt += THROTTLE_INTERVAL_USEC;
-        usec_t paid = usec_until(early->connect->at + THROTTLE_USEC_MAX, c->connect->at);
+        usec_t paid = usec_until(early->connect->at + MODEL_THROTTLE_USEC_MAX, c->connect->at);
         if (debt > paid + THROTTLE_COUNT * THROTTLE_INTERVAL_USEC)
             return true;
     }
@@ -34,7 +33,8 @@ usec_t turn_at(const struct connection *c, usec_t sent_at)
 
     usec_t at = count > 0 ? c->requests.at[count - 1]->all_answered_at : c->accepted_at;
     if (at == USEC_NEVER)
-        at = usec_add(c->ended_at, !c->session && may_be_throttled(c) ? THROTTLE_USEC_MAX : 0);
+        at =
+            usec_add(c->ended_at, !c->session && may_be_throttled(c) ? MODEL_THROTTLE_USEC_MAX : 0);
     return usec_max(sent_at, at);
 }
 
@@ -215,7 +215,16 @@ static void apply_requests(struct subscription *sub, const struct connection *c)
     }
 }
 
-static void subscription_derive(struct subscription *sub)
+/* API, `DELETE /unsub`: "unsubscribes for a connected client". The history has no answer to that. */
+static void apply_interventions(const struct model *m, struct subscription *sub)
+{
+    array_each (line, sub->connection->client->interventions)
+        if (line->kind == HISTORY_UNSUB && line->topic == sub->line->topic &&
+            settled_at(m, line->at) >= sub->line->at)
+            sub->changed_at = usec_min(sub->changed_at, line->at);
+}
+
+static void subscription_derive(const struct model *m, struct subscription *sub)
 {
     const struct session *s = sub->connection->session;
     bool is_refused = sub->request->answered_at != USEC_NEVER && !is_granted(sub->request);
@@ -235,6 +244,7 @@ static void subscription_derive(struct subscription *sub)
             break;
         apply_requests(sub, c);
     }
+    apply_interventions(m, sub);
     sub->certain.until = usec_min(sub->certain.until, sub->changed_at);
 }
 
@@ -253,6 +263,6 @@ void sessions_derive(struct model *m)
         m->focus = (struct focus){.client = client};
         sessions_of_client(m, client);
         array_each (sub, client->subscriptions)
-            subscription_derive(sub);
+            subscription_derive(m, sub);
     }
 }

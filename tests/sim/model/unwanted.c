@@ -63,7 +63,7 @@ static bool has_qos_of(const struct subscription *sub, const struct delivery *d)
 static bool is_behind_change(const struct delivery *d)
 {
     array_each (sub, d->connection->client->subscriptions)
-        if (sub->connection->session == d->connection->session &&
+        if ((sub->connection->session == d->connection->session || d->connection->is_present) &&
             sub->possible.until <= d->line->at && filter_matches(sub->filter, d->line->topic))
             return true;
     return false;
@@ -108,6 +108,9 @@ static void check_subscription(struct model *m, const struct delivery *d)
         REPORT(m, d, "after UNSUBSCRIBE: retained message", "for a subscription that it has ended");
     else if (!has_sub && d->group && has_open_unsubscribe(d))
         REPORT(m, d, "not subscribed: group, second UNSUBSCRIBE", "behind an UNSUBACK");
+    else if (!has_sub && is_behind_change(d) &&
+             has_fault_named(m, "salvage", (struct span){0, d->line->at}))
+        REPORT(m, d, "after UNSUBSCRIBE: salvaged routes", "for a subscription that it has ended");
     else if (!has_sub)
         REPORT(m, d,
                d->group && d->line->qos == 0 ? "not subscribed: group, QoS 0" : "not subscribed",
@@ -216,7 +219,7 @@ static void check_repetition(struct model *m, const struct delivery *d,
                    is_queued_before(first) ? "twice: copy before the original"
                                            : "twice: copy of a message on its way",
                    "after a copy of it with QoS 0");
-    } else if (is_exactly_once(d, first)) {
+    } else if (is_exactly_once(d, first) && !may_be_interrupted(m, first, d->line->at)) {
         REPORT(m, d, msg->send_count > 1 ? "twice: QoS 2, repeated publish" : "twice: QoS 2",
                "a second time");
     } else if (is_will(msg) && is_same_connection) {

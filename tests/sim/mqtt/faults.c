@@ -2,6 +2,7 @@
  * whole state from those that last.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
 #include "base/mem.h"
+#include "sim/mqtt/call.h"
 #include "sim/mqtt/simulation.h"
 
 enum scope { SCOPE_NODE, SCOPE_LINK, SCOPE_ALL };
@@ -96,14 +97,20 @@ void faults_init(void)
     paths_derive();
 }
 
+const struct action *fault_find(enum action_kind kind)
+{
+    list_each_item (f, &actives, struct active, link)
+        if (f->action->kind == kind)
+            return f->action;
+    return NULL;
+}
+
 bool faults_strike(enum action_kind kind)
 {
     static uint64_t count;
+    const struct action *a = fault_find(kind);
     uint64_t steps = kind == ACTION_FULL_LANES ? 8 : 64;
-    list_each_item (f, &actives, struct active, link)
-        if (f->action->kind == kind)
-            return hash_u64(f->action->pick + ++count) % steps <= f->action->pick % 8;
-    return false;
+    return a && hash_u64(a->pick + ++count) % steps <= a->pick % 8;
 }
 
 /* ---- the hosts ---- */
@@ -111,7 +118,7 @@ bool faults_strike(enum action_kind kind)
 static bool ends_process(const struct action *a)
 {
     return a->kind == ACTION_KILL || a->kind == ACTION_POWER || a->kind == ACTION_STOP ||
-           a->kind == ACTION_BLACKOUT;
+           a->kind == ACTION_HALT || a->kind == ACTION_BLACKOUT;
 }
 
 static void host_derive(struct sys_host *host)
@@ -128,7 +135,7 @@ static void host_derive(struct sys_host *host)
     }
     if (!must_rest && !host->process)
         node_start(host->index);
-    operator_drain_set(host->index, is_drained);
+    wish_drain(host->index, is_drained);
 }
 
 static void host_strike(struct sys_host *host, const struct action *a)
@@ -139,7 +146,9 @@ static void host_strike(struct sys_host *host, const struct action *a)
     else if (a->kind == ACTION_POWER || a->kind == ACTION_BLACKOUT)
         sys_host_power_off(host, a->pick % 3 * 500000);
     else if (a->kind == ACTION_STOP)
-        sys_process_signal(host);
+        node_signal(host->index, USEC_NEVER);
+    else if (a->kind == ACTION_HALT)
+        node_signal(host->index, a->pick % 2 == 0 ? 0 : (usec_t)500 << a->pick / 2 % 10);
     else if (a->kind == ACTION_PAUSE || a->kind == ACTION_LEAP)
         host->paused_until = usec_max(host->paused_until, until);
     else if (a->kind == ACTION_DISK_HANGS)
@@ -154,15 +163,16 @@ static void all_derive(void)
     paths_derive();
     for (uint32_t node = 0; node < play.settings->node_count; node++)
         host_derive(sys_host(node));
+    wish_short_queues(fault_find(ACTION_FULL_QUEUES));
+    wish_no_filter(fault_find(ACTION_NO_FILTER) != NULL);
 }
 
-static void on_end(struct sys_event *event)
+void fault_close(struct active *f)
 {
-    struct active *f = container_of(event, struct active, end);
     struct sys_host *host = sys_host(f->action->node);
 
     /* An impatient operator ends a stop that takes too long. */
-    if (f->action->kind == ACTION_STOP)
+    if (f->action->kind == ACTION_STOP || f->action->kind == ACTION_HALT)
         sys_process_kill(host);
 
     play_record((struct history_line){.kind = HISTORY_RECOVERY, .number = f->number});
@@ -171,13 +181,17 @@ static void on_end(struct sys_event *event)
     all_derive();
 }
 
-void fault_begin(const struct action *a)
+static void on_end(struct sys_event *event)
+{
+    fault_close(container_of(event, struct active, end));
+}
+
+struct active *fault_open(const struct action *a)
 {
     static uint32_t count;
     struct active *f = mem_new(sizeof *f);
     *f = (struct active){.end.fn = on_end, .action = a, .number = ++count};
     list_push_back(&actives, &f->link);
-    sys_event_set(&f->end, sys_now() + a->duration);
     play_record((struct history_line){.kind = HISTORY_FAULT,
                                       .name = action_name(a->kind),
                                       .number = f->number,
@@ -187,8 +201,22 @@ void fault_begin(const struct action *a)
         sys_connection_stall(a->node, a->peer,
                              a->kind == ACTION_RESET_ALL ? SYS_ALL_CONNECTIONS : a->pick,
                              sys_now() + a->duration, /*resets=*/a->kind != ACTION_STALL_ONE);
+    else if (a->kind == ACTION_REBALANCE)
+        (void)call_start(a->node,
+                         a->pick % 2 == 0 ? "POST /rebalance?limit=4"
+                                          : "POST /rebalance?limit=4&include_kept=true",
+                         STR(""));
+    else if (a->kind == ACTION_SALVAGE)
+        (void)call_start(a->node, "POST /store/salvage?confirm=may-lose-data", STR(""));
+
     for (uint32_t node = 0; node < play.settings->node_count; node++)
         if (nodes_of(a) >> node & 1)
             host_strike(sys_host(node), a);
     all_derive();
+    return f;
+}
+
+void fault_begin(const struct action *a)
+{
+    sys_event_set(&fault_open(a)->end, sys_now() + a->duration);
 }

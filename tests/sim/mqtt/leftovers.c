@@ -11,12 +11,15 @@
 #include "stores/core/stores_priv.h"
 
 #define LOOK_AGAIN_USEC (130 * USEC_MSEC)
-#define LOOK_COUNT 6
+#define LOOK_COUNT (LEFTOVERS_USEC / LOOK_AGAIN_USEC - 2)
+#define SHOWN_KEYS_MAX 5
+#define PAGE_BYTES 4096
 
 /* The first thing that a look has found. */
 static struct {
     const char *what;
     uint64_t count;
+    struct buf keys; /* of the first rows */
 } found;
 
 static void expect_none(const char *what, uint64_t count)
@@ -27,12 +30,24 @@ static void expect_none(const char *what, uint64_t count)
     }
 }
 
+static void key_note(struct str key)
+{
+    buf_put_str(&found.keys, STR("\n  "));
+    for (const char *c = key.p; c < key.p + key.n; c++)
+        buf_printf(&found.keys, *c > ' ' && *c <= '~' ? "%c" : "\\x%02x", (uint8_t)*c);
+}
+
 /* A range remembers a cleared retained topic for a minute, and the nodes retain their own figures. */
 static bool count_row(void *arg, struct str key, struct str value)
 {
     struct retain_message ignored;
     bool is_of_node = memmem(key.p, key.n, "$SYS/", strlen("$SYS/")) != NULL;
-    *(uint64_t *)arg += !is_of_node && !retain_tombstone_decode(value, &ignored);
+    uint64_t *count = arg;
+    if (is_of_node || retain_tombstone_decode(value, &ignored))
+        return true;
+
+    if (++*count <= SHOWN_KEYS_MAX && !found.what)
+        key_note(key);
     return true;
 }
 
@@ -65,12 +80,16 @@ static void loop_check(const struct broker_loop *l)
 static void look(struct node *n)
 {
     found.what = NULL;
+    found.keys.n = 0;
     uint64_t cached_bytes = 0; /* idle topics leave the cache of routes only after a minute */
     for (unsigned i = 0; i < n->loop_count; i++) {
         loop_check(&n->broker->loop[i]);
         cached_bytes += n->broker->loop[i].route.targets.bytes;
     }
-    expect_none("bytes of the budget", budget_used(&n->broker->memory) - cached_bytes);
+    expect_none("bytes of the tenant", budget_used(&n->broker->tenant[0]->memory) - cached_bytes);
+
+    /* The links between the nodes go on sending, from buffers of whole pages. */
+    expect_none("bytes of the node", (budget_used(&n->broker->memory) - cached_bytes) % PAGE_BYTES);
 
     struct dist_index_stat index;
     dist_index_stat(n->stores->index, &index);
@@ -96,7 +115,8 @@ static void on_look(void *arg, usec_t now)
     if (!found.what)
         return;
     if (++looks->count == LOOK_COUNT)
-        play_fail("left over: %s\n%llu of them", found.what, (unsigned long long)found.count);
+        play_fail("left over: %s\n%llu of them%.*s", found.what, (unsigned long long)found.count,
+                  STR_ARG(buf_str(&found.keys)));
     net_timer_set(node_loop(looks->node), &looks->timer, now + LOOK_AGAIN_USEC);
 }
 

@@ -10,11 +10,17 @@
 
 #define CLOCK_ERROR_USEC_MAX (3600 * USEC_SEC)
 
+/* Freed memory gets a pattern, so that its use ends the world instead of passing by chance. */
+extern const char *malloc_conf;
+const char *malloc_conf = "junk:free";
+
 static struct runner {
     uint32_t index;
     struct log log;
     struct node *node;
     struct net_watch *signals;
+    struct net_timer second_signal;
+    usec_t second_usec;
     bool is_ready;
     void (*look)(struct node *n); /* the next signal calls it, and does not stop the node */
 } runners[NODE_MAX];
@@ -78,15 +84,26 @@ static void on_failed(void *arg, enum node_outcome outcome, const char *why)
     play_fail("a node gives up: %s", why);
 }
 
+static void on_second_signal(void *arg, usec_t now)
+{
+    (void)now;
+    node_stop(((struct runner *)arg)->node, /*has_failed=*/false);
+}
+
 static void on_signal(void *arg, unsigned events)
 {
     struct runner *r = arg;
     (void)events;
     r->signals = net_watch_free(r->signals);
-    if (r->look)
+    if (r->look) {
         r->look(r->node);
-    else
-        node_stop(r->node, /*has_failed=*/false);
+        return;
+    }
+
+    node_stop(r->node, /*has_failed=*/false);
+    if (r->second_usec != USEC_NEVER)
+        net_timer_set(node_loop(r->node), &r->second_signal,
+                      net_loop_now(node_loop(r->node)) + r->second_usec);
 }
 
 static void *node_main(void *arg)
@@ -107,7 +124,9 @@ static void *node_main(void *arg)
         play_fail("a node cannot start: %s", error);
 
     r->signals = net_watch_new(node_loop(r->node), signal_fd, NET_WATCH_READ, on_signal, r);
+    net_timer_init(&r->second_signal, on_second_signal, r);
     node_run(r->node);
+    net_timer_del(node_loop(r->node), &r->second_signal);
     node_free(r->node);
     return NULL;
 }
@@ -117,6 +136,12 @@ void node_start(uint32_t node)
     struct runner *r = &runners[node];
     *r = (struct runner){.index = node, .log = {LOG_LEVEL_INFO, on_log, r}};
     sys_process_start(sys_host(node), node_main, r);
+}
+
+void node_signal(uint32_t node, usec_t second_usec)
+{
+    runners[node].second_usec = second_usec;
+    sys_process_signal(sys_host(node));
 }
 
 bool nodes_are_ready(void)
@@ -144,8 +169,9 @@ static void conf_format(const struct settings *s, uint32_t node, struct buf *out
         "data_dir = \"/data\"; console_dir = \"\"; workers = %u; blocking_threads = 2;\n"
         "batch_delay_ms = %u; drain_notice_seconds = 0; memory_max = 1000000000;\n"
         "listeners = ({ kind = \"tcp\"; address = \"10.0.0.%u:%d\"; auth = [\"anonymous\"]; });\n"
-        "tenants: { default: { SessionInboxSize = %u; }; };\n",
-        s->loop_count, s->batch_delay_ms, node + 1, MQTT_PORT, s->queue_limit);
+        "tenants: { default: { SessionInboxSize = %u; PresenceEnabled = %s; %s }; };\n",
+        s->loop_count, s->batch_delay_ms, node + 1, MQTT_PORT, s->queue_limit,
+        s->has_presence ? "true" : "false", s->acknowledges_early ? "Durability = 2;" : "");
     buf_printf(out,
                "apiServerConfig: { host = \"10.0.0.%u\"; httpPort = %d; unixSocket = \"\";\n"
                "                   tokenFile = \"/etc/tokens\"; };\n",

@@ -5,6 +5,7 @@
 #include "sim/mqtt/simulation.h"
 
 #define STORE_COUNT 4 /* that of the accounts may be founded some seconds after the others */
+#define KEEP_SECONDS 20
 
 static bool has_replicas, has_queue, has_few_indexes;
 
@@ -34,7 +35,7 @@ static void on_replicas(const struct call *call, struct str body)
 bool operator_sees_replicas(void)
 {
     if (!has_replicas && !call_is_any_open())
-        call_start(0, "GET /store/ranges", "")->done = on_replicas;
+        call_start(0, "GET /store/ranges", STR(""))->done = on_replicas;
     return has_replicas;
 }
 
@@ -54,17 +55,19 @@ bool operator_has_queue(void)
     const char *request = "PUT /queue/named?tenant_id=default&create=if-missing&name=" QUEUE_NAME;
     char body[CALL_TARGET_MAX];
     snprintf(body, sizeof body,
-             "{\"filter\": [\"" JOB_FILTER "\"], \"singleReader\": %s, \"attempts\": %u}",
-             play.settings->has_single_reader ? "true" : "false", play.settings->attempt_max);
+             "{\"filter\": [\"" JOB_FILTER
+             "\"], \"singleReader\": %s, \"attempts\": %u, \"keep\": %u}",
+             play.settings->has_single_reader ? "true" : "false", play.settings->attempt_max,
+             play.settings->seed % 2 == 0 ? KEEP_SECONDS : 0);
     if (!has_queue && !call_is_any_open())
-        call_start(0, request, body)->done = on_queue;
+        call_start(0, request, str_of(body))->done = on_queue;
     return has_queue;
 }
 
 void operator_removes_queue(void)
 {
-    (void)call_start(0, "DELETE /queue/named?tenant_id=default&name=" QUEUE_NAME, "");
-    (void)call_start(0, "DELETE /queue/named?tenant_id=default&name=dead", "");
+    (void)call_start(0, "DELETE /queue/named?tenant_id=default&name=" QUEUE_NAME, STR(""));
+    (void)call_start(0, "DELETE /queue/named?tenant_id=default&name=dead", STR(""));
 }
 
 static struct call *rules_put(uint32_t node, const char *store, const char *balancer,
@@ -73,7 +76,7 @@ static struct call *rules_put(uint32_t node, const char *store, const char *bala
     char request[CALL_TARGET_MAX];
     snprintf(request, sizeof request,
              "PUT /store/balancer/rules?store_name=%s&balancer_factory_class=%s", store, balancer);
-    return call_start(node, request, rules);
+    return call_start(node, request, str_of(rules));
 }
 
 static void on_few_indexes(const struct call *call, struct str body)
@@ -122,50 +125,11 @@ static void on_voters(const struct call *call, struct str body)
 
 static void inspect(uint32_t node)
 {
-    struct call *ready = call_start(node, "GET /readyz", "");
+    struct call *ready = call_start(node, "GET /readyz", STR(""));
     ready->done = on_ready;
     ready->wants_failure = true;
-    call_start(node, "GET /status", "")->done = on_status;
-    call_start(node, "GET /store/ranges", "")->done = on_voters;
-}
-
-/* ---- a drain ---- */
-
-static struct drain {
-    struct sys_event next;
-    bool is_wanted, has_asked_for;
-    bool is_asking, is_unsure; /* the last request has no answer yet, or has failed */
-} drains[NODE_MAX];
-
-/* Each node gets one request at a time, so that the last wish is the one that stays. */
-static void on_drain_answer(const struct call *call, struct str body)
-{
-    struct drain *d = &drains[call->node];
-    (void)body;
-    d->is_asking = false;
-    d->is_unsure = call->status != 200;
-    sys_event_set(&d->next, sys_now() + (d->is_unsure ? USEC_SEC : 0));
-}
-
-static void on_drain_next(struct sys_event *event)
-{
-    struct drain *d = container_of(event, struct drain, next);
-    if (d->is_asking || (d->has_asked_for == d->is_wanted && !d->is_unsure))
-        return;
-
-    struct call *call =
-        call_start((uint32_t)(d - drains), d->is_wanted ? "PUT /drain" : "DELETE /drain", "");
-    call->done = on_drain_answer;
-    call->wants_failure = true;
-    d->is_asking = true;
-    d->has_asked_for = d->is_wanted;
-}
-
-void operator_drain_set(uint32_t node, bool is_wanted)
-{
-    drains[node].is_wanted = is_wanted;
-    drains[node].next.fn = on_drain_next;
-    sys_event_set(&drains[node].next, sys_now());
+    call_start(node, "GET /status", STR(""))->done = on_status;
+    call_start(node, "GET /store/ranges", STR(""))->done = on_voters;
 }
 
 /* ---- ranges ---- */
@@ -205,7 +169,7 @@ static void on_ranges(const struct call *call, struct str body)
         snprintf(request, sizeof request, "PUT /store/range/%s?store_name=%s&range_id=%s%s%s",
                  action_name(a->kind), store_of(a), id, is_transfer ? "&node_id=" : "",
                  is_transfer ? voter : "");
-        struct call *next = call_start(a->node, request, "");
+        struct call *next = call_start(a->node, request, STR(""));
         next->action = a;
         next->done = on_range_changed;
     }
@@ -216,7 +180,7 @@ static void range_change(const struct action *a)
 {
     char request[CALL_TARGET_MAX];
     snprintf(request, sizeof request, "GET /store/ranges?store_name=%s", store_of(a));
-    struct call *call = call_start(a->node, request, "");
+    struct call *call = call_start(a->node, request, STR(""));
     call->action = a;
     call->done = on_ranges;
 }
@@ -246,6 +210,8 @@ void operator_act(const struct action *a)
         merging_switch(a);
     else if (a->kind == ACTION_SPLIT || a->kind == ACTION_TRANSFER)
         range_change(a);
+    else if (a->kind == ACTION_POST)
+        backend_post(a);
     else if (a->kind != ACTION_INSPECT)
         helpdesk_act(a);
     else

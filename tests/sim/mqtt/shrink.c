@@ -143,6 +143,8 @@ static void settings_simplify(struct shrinker *k)
     TRY_SETTING(k, has_wrong_clocks, false);
     TRY_SETTING(k, queue_limit, 0);
     TRY_SETTING(k, has_few_indexes, false);
+    TRY_SETTING(k, has_presence, false);
+    TRY_SETTING(k, acknowledges_early, false);
     TRY_SETTING(k, is_left, false);
 
     for (uint32_t i = 0; i < CLIENT_MAX; i++) {
@@ -151,6 +153,7 @@ static void settings_simplify(struct shrinker *k)
         TRY_SETTING(k, client[i].has_will, false);
         TRY_SETTING(k, client[i].has_birth, false);
         TRY_SETTING(k, client[i].is_eager, false);
+        TRY_SETTING(k, client[i].spare_count, 0);
     }
 }
 

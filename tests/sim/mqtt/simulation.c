@@ -36,14 +36,21 @@ static void cluster_start(const struct settings *s)
     for (uint32_t node = 0; node < s->node_count; node++)
         node_start(node);
 
-    play_record((struct history_line){
-        .kind = HISTORY_CLUSTER, .count = s->node_count, .limit = s->queue_limit});
+    play_record((struct history_line){.kind = HISTORY_CLUSTER,
+                                      .count = s->node_count,
+                                      .limit = s->queue_limit,
+                                      .code = s->acknowledges_early ? 2 : 0});
     await(nodes_are_ready, "ready nodes");
     await(operator_sees_replicas, "replicas");
     if (s->has_queue)
         await(operator_has_queue, "named queue");
     if (s->has_few_indexes)
         await(operator_has_few_indexes, "rule for its learners");
+    if (s->is_overloaded)
+        play_record((struct history_line){.kind = HISTORY_FAULT,
+                                          .name = "overload",
+                                          .number = UINT32_MAX,
+                                          .nodes = (1u << s->node_count) - 1});
 }
 
 static void cluster_act(const struct action *a)
@@ -66,10 +73,15 @@ static void leap(const struct action *a)
 
 static void round_play(const struct action *first, const struct action *end)
 {
-    for (; first < end && first->kind == ACTION_LEAP; first++)
-        leap(first);
-
     usec_t quiet_at = sys_now() + CALM_USEC;
+    for (; first < end && action_begins_round(first); first++) {
+        if (first->kind == ACTION_LEAP)
+            leap(first);
+        else
+            restore_play(first);
+        quiet_at = sys_now() + (first->kind == ACTION_LEAP ? CALM_USEC : CALM_AFTER_FAULT_USEC);
+    }
+
     for (const struct action *a = first; a < end; a++) {
         usec_t lasts = a->kind == ACTION_SET_CLOCK ? 0 : a->duration * usec_max(a->count, 1);
         usec_t calm = action_is_fault(a) ? CALM_AFTER_FAULT_USEC : CALM_USEC;
@@ -111,5 +123,5 @@ void simulation_leave(void)
 
     sys_run_until(sys_now() + CLEANING_USEC);
     nodes_visit(leftovers_check);
-    sys_run_until(sys_now() + USEC_SEC);
+    sys_run_until(sys_now() + LEFTOVERS_USEC);
 }

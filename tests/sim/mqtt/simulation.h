@@ -17,6 +17,9 @@ void simulation_leave(void);
 /* Gives each host its configuration. */
 void nodes_install(void);
 void node_start(uint32_t node);
+
+/* Sends SIGTERM, and another one after that time. USEC_NEVER: only one. */
+void node_signal(uint32_t node, usec_t second_usec);
 bool nodes_are_ready(void);
 
 /* Calls `look` in the first loop of each node, as soon as the simulation continues. */
@@ -24,12 +27,24 @@ void nodes_visit(void (*look)(struct node *n));
 
 /* ---- leftovers.c ---- */
 
+/* It takes so long to tell a leftover from what is just on its way. */
+#define LEFTOVERS_USEC (3 * USEC_SEC)
+
 void leftovers_check(struct node *n);
 
 /* ---- faults.c ---- */
 
 void faults_init(void);
+
+/* The fault ends after its duration. */
 void fault_begin(const struct action *a);
+
+/* The fault lasts until it is closed. */
+struct active *fault_open(const struct action *a);
+void fault_close(struct active *f);
+
+/* A fault of this kind that lasts now, or NULL. */
+const struct action *fault_find(enum action_kind kind);
 
 /* Tells whether a fault of this kind, which hits only a part of them, hits the next cast or reply. */
 bool faults_strike(enum action_kind kind);
@@ -38,12 +53,26 @@ bool faults_strike(enum action_kind kind);
 
 void helpdesk_act(const struct action *a);
 
+/* ---- backend.c ---- */
+
+void backend_post(const struct action *a);
+
+/* ---- restore.c ---- */
+
+/* Runs the simulation until the restore has ended. */
+void restore_play(const struct action *a);
+
+/* ---- wishes.c ---- */
+
+void wish_drain(uint32_t node, bool is_on);
+void wish_no_filter(bool is_on);
+
+/* NULL: the queues lose their limits again. */
+void wish_short_queues(const struct action *fault);
+
 /* ---- operator.c ---- */
 
 void operator_act(const struct action *a);
-
-/* Asks the node until it has agreed. */
-void operator_drain_set(uint32_t node, bool is_wanted);
 
 /* Tells whether each store has all its voters, and asks again if not. */
 bool operator_sees_replicas(void);

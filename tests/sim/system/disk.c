@@ -162,6 +162,33 @@ int __wrap_unlink(const char *path)
     return (int)sys_result(content().ops->unlink(content().arg, path));
 }
 
+/* A host has one such file at a time. */
+int __wrap_mkostemp(char *path, int flags)
+{
+    if (sys_current()->host->temporary_bytes_max == 1)
+        return (int)sys_result(-ENOSPC);
+    return (int)sys_result(file_open(path, flags | O_CREAT | O_TRUNC));
+}
+
+ssize_t __wrap_pread(int fd, void *out, size_t cap, off_t offset)
+{
+    if (!sys_current())
+        return syscall(SYS_pread64, fd, out, cap, offset);
+
+    container_of(sys_file_of(fd), struct open_file, file)->offset = (uint64_t)offset;
+    return sys_result(file_read(sys_file_of(fd), out, cap));
+}
+
+ssize_t __wrap_pwrite(int fd, const void *bytes, size_t n, off_t offset)
+{
+    uint32_t max = sys_current()->host->temporary_bytes_max;
+    if (max != 0 && (size_t)offset + n > max)
+        return sys_result(-ENOSPC);
+
+    container_of(sys_file_of(fd), struct open_file, file)->offset = (uint64_t)offset;
+    return sys_result(file_write(sys_file_of(fd), bytes, n));
+}
+
 int __wrap_statvfs(const char *path, struct statvfs *out)
 {
     (void)path;

@@ -50,6 +50,8 @@ struct sys_host {
     int64_t wall_error;  /* of its wall clock */
     usec_t paused_until; /* its process does not run before; its kernel does */
     usec_t disk_hangs_until, disk_extra_usec;
+    uint32_t
+        temporary_bytes_max; /* of a temporary file; 0: no limit. With 1, none can be created */
     struct engine_fs_mem *disk;
     struct sys_process *process; /* NULL: none */
     uint64_t process_count;      /* so far */
