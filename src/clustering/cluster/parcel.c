@@ -383,6 +383,11 @@ static void on_send_timer(void *arg, usec_t now)
 
 /* ---- functions for other files ---- */
 
+bool cluster_parcels_are_possible(const struct cluster_link *l)
+{
+    return !l->is_closing;
+}
+
 struct cluster_parcel *cluster_parcel_new(struct cluster_link *l, struct str bytes,
                                           const struct cluster_parcel_node *node, size_t node_count,
                                           void (*arrived)(void *arg), void *arg)

@@ -23,6 +23,9 @@ struct cluster_parcel_node {
     bool is_optional;
 };
 
+/* False once the link has stopped. Its user may outlive it by some turns, but not until it is freed. */
+bool cluster_parcels_are_possible(const struct cluster_link *l);
+
 /* Sends `bytes`, which must stay valid until `arrived` is called, to these other nodes. That happens once,
  * in a later turn, when each node has the parcel, has failed, or has taken no piece for some seconds.
  * All nodes must know FORMAT_CAN_PARCELS. */
