@@ -82,8 +82,11 @@ static const struct check_finding *failure_of(const struct options *o, const str
 
 static void finding_print(uint64_t seed, const struct check_finding *f)
 {
-    printf("seed %llu at %.6f: %s: %s\n", (unsigned long long)seed, (double)f->at / 1e6, f->kind,
-           f->text);
+    if (f->at == 0) /* its world has ended before the model could read the history */
+        printf("seed %llu: %s\n", (unsigned long long)seed, f->kind);
+    else
+        printf("seed %llu at %.6f: %s: %s\n", (unsigned long long)seed, (double)f->at / 1e6,
+               f->kind, f->text);
 }
 
 static void story_tell(const struct options *o, struct scenario *s, const char *kind)
@@ -91,8 +94,10 @@ static void story_tell(const struct options *o, struct scenario *s, const char *
     struct attempt again;
     struct buf text = {0};
     size_t count = s->count;
-    if (o->shrinks)
+    if (o->shrinks) {
+        printf("shrinking its %zu actions; --no-shrink skips that\n", count);
         scenario_shrink(s, kind);
+    }
 
     settings_format(&s->settings, &text);
     printf("%zu of its %zu actions remain, in %.*s", s->count, count, STR_ARG(buf_str(&text)));
@@ -152,7 +157,7 @@ static uint64_t number_of(const char *text)
 {
     uint64_t number;
     if (!str_to_u64(str_of(text), &number))
-        mistake_exit("a number is missing at: ", text ? text : "the end");
+        mistake_exit("a whole number is missing at: ", text ? text : "the end");
     return number;
 }
 
@@ -195,7 +200,7 @@ static struct options options_read(int argc, char **argv)
     if (optind < argc)
         mistake_exit("this is no option: ", argv[optind]);
     if (o.count == 0)
-        mistake_exit("--seed or --seeds must name a seed", NULL);
+        mistake_exit("--seed or --seeds must name at least one seed", NULL);
     return o;
 }
 

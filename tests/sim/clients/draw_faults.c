@@ -54,7 +54,8 @@ static usec_t duration_draw(struct drawing *d, enum action_kind kind)
     if (kind == ACTION_CLOG || kind == ACTION_REBALANCE || kind == ACTION_SALVAGE)
         return draw_scale(d, 250 * USEC_MSEC, 2 * USEC_SEC);
     if (kind == ACTION_LOSSY || kind == ACTION_LOSS_ALL || kind == ACTION_SKEW ||
-        kind == ACTION_FULL_LANES || kind == ACTION_LOST_REPLIES || kind == ACTION_FULL_QUEUES)
+        kind == ACTION_FULL_LANES || kind == ACTION_LOST_REPLIES || kind == ACTION_FULL_QUEUES ||
+        kind == ACTION_OVERLOAD)
         return draw_scale(d, 4 * USEC_SEC, 40 * USEC_SEC);
     if ((kind == ACTION_POWER || kind == ACTION_ISOLATE) && draw_percent(d, FORGOTTEN_PERCENT))
         return FORGOTTEN_USEC;
@@ -225,9 +226,9 @@ void draw_faults(struct drawing *d)
     else if (d->world->faults != FAULTS_NONE)
         random_faults_draw(d);
 
-    if (d->world->loses_replies)
+    if (d->world->lasting_fault != 0)
         fault_add(d,
-                  (struct action){.kind = ACTION_LOST_REPLIES,
+                  (struct action){.kind = d->world->lasting_fault,
                                   .round = d->round,
                                   .node = d->failing_node,
                                   .duration = usec_max(d->length, d->faults_until) + 8 * USEC_SEC});

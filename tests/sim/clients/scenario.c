@@ -60,8 +60,6 @@ void settings_format(const struct settings *s, struct buf *out)
         buf_printf(out, ", long turns");
     if (s->has_wrong_clocks)
         buf_printf(out, ", wrong clocks");
-    if (s->is_overloaded)
-        buf_printf(out, ", tiny budgets");
     if (s->has_presence)
         buf_printf(out, ", presence");
     if (s->acknowledges_early)

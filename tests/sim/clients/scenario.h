@@ -51,7 +51,6 @@ struct settings {
     bool has_long_turns;   /* the loops believe that their work has taken long */
     bool has_wrong_clocks;
     bool has_presence;
-    bool is_overloaded;      /* the budgets are tiny too, so the nodes drop and refuse work */
     bool acknowledges_early; /* Durability = 2 */
     bool has_queue, has_single_reader;
     uint32_t attempt_max; /* of the named queue */

@@ -65,11 +65,11 @@ const struct world worlds[] = {
      .weight = 2, .faults = FAULTS_REPLIES, .retained = 35, .leaving = 30, .moving = 15,
      .members = 35, .impatient = 10, .reshaping = 30, .restores = 100},
     {"overload", "the nodes have tiny budgets, and drop or refuse what exceeds them", .weight = 2,
-     .faults = FAULTS_ANY, .is_overloaded = true, .retained = 35, .leaving = 30, .moving = 20,
-     .members = 30, .impatient = 20, .meddling = 25, .bustling = 50},
+     .faults = FAULTS_ANY, .lasting_fault = ACTION_OVERLOAD, .retained = 35, .leaving = 30,
+     .moving = 20, .members = 30, .impatient = 20, .meddling = 25, .bustling = 50},
     {"mishaps", "faults overlap, and requests to the stores fail all the time", .weight = 3,
-     .faults = FAULTS_ANY, .loses_replies = true, .retained = 40, .leaving = 25, .moving = 20,
-     .members = 50, .impatient = 20, .meddling = 60, .straddling = 20},
+     .faults = FAULTS_ANY, .lasting_fault = ACTION_LOST_REPLIES, .retained = 40, .leaving = 25,
+     .moving = 20, .members = 50, .impatient = 20, .meddling = 60, .straddling = 20},
     {"steady", "patient clients, as scripts/torture has them", .weight = 1,
      .faults = FAULTS_ONE_NODE, .is_patient = true, .retained = 50, .leaving = 15, .moving = 12,
      .members = 40},
@@ -144,7 +144,6 @@ static void cluster_draw(struct drawing *d, struct settings *s)
     s->tiny_percent = DRAW_ONE_OF(d, uint32_t, 0, 0, 30, 70, 100);
     if (d->world->faults == FAULTS_LASTING) /* the model expects answers within a second there */
         s->tiny_percent = 0;
-    s->is_overloaded = d->world->is_overloaded;
     s->has_long_turns = draw_percent(d, 30);
     s->has_wrong_clocks = draw_percent(d, 40);
     s->has_few_indexes = s->node_count > 3 && draw_percent(d, 50);

@@ -25,10 +25,9 @@ struct world {
     const char *name, *description;
     uint32_t weight; /* among the worlds */
     enum fault_mix faults;
-    bool is_threaded; /* each node has three loops, which are preempted */
-    bool is_overloaded;
-    bool loses_replies; /* all the time, beside its other faults */
-    bool is_patient;    /* its clients wait for each CONNACK, and end their connections in order */
+    bool is_threaded;               /* each node has three loops, which are preempted */
+    enum action_kind lasting_fault; /* through each round, beside the others; 0: none */
+    bool is_patient; /* its clients wait for each CONNACK, and end their connections in order */
 
     /* In percent. */
     uint32_t retained; /* of the publishes */

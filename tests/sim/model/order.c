@@ -87,6 +87,9 @@ static void report(struct model *m, const struct delivery *d, const struct deliv
         kind = "order: will of QoS 0 after birth, failure";
     else if (is_clean_at_failed_node(m, d))
         kind = "order: clean session at a node that was away";
+    else if (early->line->qos == 0 && early->connection == late->connection && m->node_count > 3 &&
+             has_fault_named(m, "lost-replies", early->effect))
+        kind = "order: QoS 0 at a node without an index";
     if (is_left_behind(m, early))
         kind = "order: late message";
     if (d->line->dup && may_have_expired(early, before->line->at))

@@ -53,7 +53,7 @@ size_t capacity(const char *name, size_t usual, size_t least)
     uint64_t hash = hash_str(str_of(name), play.settings->seed);
     uint32_t percent = play.settings->tiny_percent;
     if (str_has_prefix(str_of(name), STR("budget")))
-        percent = play.settings->is_overloaded ? TINY_BUDGET_PERCENT : 0;
+        percent = fault_find(ACTION_OVERLOAD) ? TINY_BUDGET_PERCENT : 0;
     if (hash % 100 >= percent)
         return usual;
     return usec_min(least * (1 + hash / 100 % TINY_FACTOR_MAX), usual);

@@ -46,11 +46,6 @@ static void cluster_start(const struct settings *s)
         await(operator_has_queue, "named queue");
     if (s->has_few_indexes)
         await(operator_has_few_indexes, "rule for its learners");
-    if (s->is_overloaded)
-        play_record((struct history_line){.kind = HISTORY_FAULT,
-                                          .name = "overload",
-                                          .number = UINT32_MAX,
-                                          .nodes = (1u << s->node_count) - 1});
 }
 
 static void cluster_act(const struct action *a)
