@@ -152,6 +152,18 @@ static void check_expiry(struct model *m, const struct delivery *d)
         REPORT(m, d, "expired", "which has expired");
 }
 
+/* Only what the publisher has done can explain it. */
+static void report_late(struct model *m, const struct delivery *d)
+{
+    struct focus before = m->focus;
+    const struct client *publisher = d->message->connection->client;
+    m->focus = (struct focus){.client = publisher,
+                              .message = d->message,
+                              .has_stayed = publisher->abandoned_at > d->message->line->at};
+    REPORT(m, d, "late message", "which its publisher has left at a node that hung");
+    m->focus = before;
+}
+
 static void check_effect(struct model *m, const struct delivery *d)
 {
     const struct message *msg = d->message;
@@ -160,7 +172,7 @@ static void check_effect(struct model *m, const struct delivery *d)
         if (msg->is_impossible)
             REPORT(m, d, "refused but delivered", "which was refused");
         else if (msg->send_count == 1 && is_left_behind(m, msg))
-            REPORT(m, d, "late message", "which its publisher has left at a node that hung");
+            report_late(m, d);
     } else if (msg->is_impossible && c->disconnect) {
         REPORT(m, d, "false will: after DISCONNECT", "the will of a client that said DISCONNECT");
     } else if (!c->session &&
