@@ -38,7 +38,7 @@ $(B)/golden/%.test: $(B)/t/golden/%.o $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard
 $(B)/golden/gossip.test: $(B)/t/sim/lib/gossip_net.o $(B)/t/sim/lib/world.o
 $(B)/sim/%: $(B)/t/sim/%.o $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard tests/sim/lib/*.c)) $(SUPPORT) $(LIBS)
 	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
-# The simulator of whole nodes brings its own operating system. tests/sim/mqtt/seams.c and system/disk.c replace these calls.
+# The simulator of whole nodes brings its own operating system. tests/sim/mqtt/seams.c, requests.c and system/disk.c replace these calls.
 SIM_SEAMS := engine_fs_posix access unlink mkostemp pread pwrite statvfs flock stat fopen setmntent \
   engine_dir_open kv_new stores_new cluster_link_cast cluster_link_call kv_client_query kv_client_propose kv_client_propose_repeatable \
   kv_client_restore_begin kv_client_restore_put kv_client_route_of kv_store_has_damage kv_salvage_each kv_replica_view net_loop_post net_loop_turn_usec dist_index_match dist_filter_host_set \

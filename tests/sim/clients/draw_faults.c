@@ -55,7 +55,7 @@ static usec_t duration_draw(struct drawing *d, enum action_kind kind)
         return draw_scale(d, 250 * USEC_MSEC, 2 * USEC_SEC);
     if (kind == ACTION_LOSSY || kind == ACTION_LOSS_ALL || kind == ACTION_SKEW ||
         kind == ACTION_FULL_LANES || kind == ACTION_LOST_REPLIES || kind == ACTION_FULL_QUEUES ||
-        kind == ACTION_OVERLOAD)
+        kind == ACTION_OVERLOAD || kind == ACTION_REPEATS)
         return draw_scale(d, 4 * USEC_SEC, 40 * USEC_SEC);
     if ((kind == ACTION_POWER || kind == ACTION_ISOLATE) && draw_percent(d, FORGOTTEN_PERCENT))
         return FORGOTTEN_USEC;

@@ -78,6 +78,21 @@ static bool has_open_unsubscribe(const struct delivery *d)
     return false;
 }
 
+/* Tells whether the member has sent a SUBSCRIBE with another QoS before the previous one had its answer. */
+static bool has_crossed_subscribes(const struct delivery *d)
+{
+    const struct subscription *before = NULL;
+    array_each (sub, d->connection->client->subscriptions) {
+        if (sub->group != d->group || sub->line > d->line)
+            continue;
+        if (before && before->line->qos != sub->line->qos &&
+            before->request->answered_at > sub->line->at)
+            return true;
+        before = sub;
+    }
+    return false;
+}
+
 /* With overlapping subscriptions, each option may come from another one. */
 static void check_subscription(struct model *m, const struct delivery *d)
 {
@@ -119,6 +134,8 @@ static void check_subscription(struct model *m, const struct delivery *d)
         REPORT(m, d,
                is_correction ? "wrong options: No Local, retained copy" : "wrong options: No Local",
                "which it has sent itself (MQTT-3.8.3-3)");
+    else if (!has_qos && d->group && has_crossed_subscribes(d))
+        REPORT(m, d, "wrong options: QoS, two SUBSCRIBEs to a group", "with the QoS of the first");
     else if (!has_qos)
         REPORT(m, d, "wrong options: QoS", "with another QoS (MQTT-3.8.4-8)");
     else if (!has_flag)

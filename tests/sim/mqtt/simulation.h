@@ -6,6 +6,9 @@
 
 struct node;
 
+/* Declares both names of a function that the linker redirects. */
+#define SEAM(name) __typeof__(name) __real_##name, __wrap_##name
+
 /* Returns the simulated time, without leaps. */
 usec_t simulation_run(const struct scenario *s, bool is_verbose);
 
