@@ -123,6 +123,17 @@ static bool is_finished(const struct group *g, const struct message *msg)
     return false;
 }
 
+/* Tells whether a member hangs then, and has left and joined the group in its connection. */
+static bool has_hung_rejoiner(const struct group *g, usec_t at)
+{
+    array_each (sub, g->members) {
+        const struct connection *c = sub->connection;
+        if (sub->unsubscribe && span_has(life_of(c), at) && is_working(c, at))
+            return true;
+    }
+    return false;
+}
+
 static bool has_only_members_away(const struct model *m, const struct group *g,
                                   const struct message *msg)
 {
@@ -169,6 +180,8 @@ static void check_due(struct model *m, const struct group *g, const struct messa
     const char *kind = "missing: group";
     if (is_last_word(msg))
         kind = "missing: sent before DISCONNECT";
+    else if (has_hung_rejoiner(g, last->at))
+        kind = "missing: group, a hung member joins again";
     else if (!is_queue(g) && has_only_members_away(m, g, msg))
         kind = "missing: group, clean members at a failed node";
     model_report(m, last->at, kind, "no member of %s finishes message %u", g->name,
