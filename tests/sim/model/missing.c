@@ -193,6 +193,10 @@ static void check_due(struct model *m, const struct message *msg, const struct s
                     dropped_count(s->client, "queue_limit", /*is_qos0=*/true) > 0))
         return;
 
+    /* check_drops judges this cause. */
+    if (is_qos0 && dropped_count(s->client, "overtaken", /*is_qos0=*/true) > 0)
+        return;
+
     /* An abandoned CONNECT that had ended the session would also have ended this connection. */
     m->focus.has_stayed =
         connection_at(s->client, deadline) == sub->connection && is_persistent(sub->connection);
@@ -272,7 +276,7 @@ static bool is_cause_possible(const struct model *m, const struct client *client
         return intervened_at(m, client, HISTORY_DELETE, when) != USEC_NEVER;
     if (has_cause(drop, "purged"))
         return may_be_purged(m, client, when);
-    if (has_cause(drop, "node_failed"))
+    if (has_cause(drop, "node_failed") || has_cause(drop, "overtaken"))
         return !is_healthy(m, when);
     if (has_cause(drop, "queue_limit"))
         return m->queue_limit != 0 || drop->qos == 0 || has_fault_named(m, "full-queues", when);

@@ -43,11 +43,17 @@ static const char *cause_in(struct str text)
 }
 
 /* The text is "dropped 3 messages of QoS 0 ...: WHY". */
-static void drop_record(struct str text, const struct log_field *field, size_t field_count)
+static struct history_line drop_of(struct str text)
 {
-    struct history_line line = {.kind = HISTORY_DROPPED, .name = cause_in(text)};
+    struct history_line line = {.name = cause_in(text)};
     line.qos = memmem(text.p, text.n, "QoS 0", strlen("QoS 0")) ? 0 : 1;
     line.count = (uint32_t)strtoul(text.p + strlen("dropped "), NULL, 10);
+    return line;
+}
+
+static void drop_record(struct history_line line, const struct log_field *field, size_t field_count)
+{
+    line.kind = HISTORY_DROPPED;
     for (size_t i = 0; i < field_count; i++)
         if (strcmp(field[i].key, "client_id") == 0)
             line.client = history_text(&play.history, field[i].value);
@@ -67,7 +73,9 @@ static void on_log(void *arg, enum log_level level, const char *event, struct st
         putchar('\n');
     }
     if (strcmp(event, "messages.dropped") == 0)
-        drop_record(text, field, field_count);
+        drop_record(drop_of(text), field, field_count);
+    else if (strcmp(event, "stores.push.overtaken") == 0)
+        drop_record((struct history_line){.name = "overtaken", .count = 1}, field, field_count);
 }
 
 /* ---- the process ---- */
