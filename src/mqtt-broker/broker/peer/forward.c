@@ -71,6 +71,12 @@ enum forward_state {
 };
 
 /* The state of sending to one process of another node. */
+/* The messages that some subscribers of the process have missed. */
+struct missed {
+    struct broker_forward *forward;
+    usec_t at; /* the last of them; 0: the process knows of all */
+};
+
 struct broker_forward {
     struct list link; /* in `forwards` of the loop */
     struct broker_loop *loop;
@@ -88,8 +94,7 @@ struct broker_forward {
     bool has_backlog;                      /* as of the last reply */
     usec_t narrow_until;                   /* a reply was late: the link works, but is too slow */
     struct list waiters; /* broker_forward_waiter, in the order of their batches */
-    /* when the process last missed a message; 0: it knows of all such messages */
-    usec_t missed_at[BROKER_MISSED_COUNT];
+    struct missed missed[BROKER_MISSED_COUNT];
     struct broker_reach *reach; /* NULL: no reply was late yet */
     struct net_timer retry_timer, confirm_timer, watch_timer;
 };
@@ -201,7 +206,7 @@ static void mark_broken(struct broker_forward *f)
 
 static void note_missed(struct broker_forward *f, enum broker_missed who)
 {
-    f->missed_at[who] = net_clock_now();
+    f->missed[who] = (struct missed){f, net_clock_now()};
     schedule_retry(f, DEAD_CHECK_USEC);
 }
 
@@ -362,33 +367,25 @@ static void on_confirm_timer(void *arg, usec_t now)
 
 /* ---- reports of missed messages ---- */
 
-static void on_subscribers_report_done(void *arg, enum broker_result result)
+static void on_report_done(void *arg, enum broker_result result)
 {
+    const struct missed *missed = arg;
     if (result != BROKER_OK)
-        note_missed(arg, BROKER_MISSED_BY_ALL);
-}
-
-static void on_acknowledging_report_done(void *arg, enum broker_result result)
-{
-    if (result != BROKER_OK)
-        note_missed(arg, BROKER_MISSED_BY_ACKNOWLEDGING);
+        note_missed(missed->forward, (enum broker_missed)(missed - missed->forward->missed));
 }
 
 static void send_missed_report(struct broker_forward *f, enum broker_missed who)
 {
-    static const struct broker_forward_ops ops[] = {
-        [BROKER_MISSED_BY_ALL] = {.done = on_subscribers_report_done},
-        [BROKER_MISSED_BY_ACKNOWLEDGING] = {.done = on_acknowledging_report_done},
-    };
+    static const struct broker_forward_ops ops = {.done = on_report_done};
     struct buf ago = {0};
-    buf_put_u64(&ago, usec_until(f->missed_at[who], net_clock_now()));
-    f->missed_at[who] = 0;
+    buf_put_u64(&ago, usec_until(f->missed[who].at, net_clock_now()));
+    f->missed[who].at = 0;
 
     struct codec_msg msg = {
         .topic = STR("missed"), .payload = buf_str(&ago), .props = STR(""), .publisher = STR("")};
     struct broker_peer_record r = {.tenant = BROKER_PEER_MISSED, .qos = (uint8_t)who, .msg = &msg};
     broker_peer_batch_add(open_ensure(f), &r,
-                          &(struct broker_peer_message){.ops = &ops[who], .arg = f});
+                          &(struct broker_peer_message){.ops = &ops, .arg = &f->missed[who]});
     buf_deinit(&ago);
 }
 
@@ -396,7 +393,7 @@ static void send_missed_report(struct broker_forward *f, enum broker_missed who)
  * It has sent the others away already. */
 static void report_missed(struct broker_forward *f, enum broker_missed who)
 {
-    if (f->missed_at[who] == 0)
+    if (f->missed[who].at == 0)
         return;
 
     bool is_back = !seems_dead(f);

@@ -207,8 +207,6 @@ static bool must_disconnect(const struct broker_waiting *w)
         return w->is_retain;
     if (session_is_resumable(w->conn->session))
         return true;
-    if (w->result != BROKER_E_UNAVAILABLE)
-        return false;
 
     /* A refusal tells a clean session that nobody gets the message, and that the cluster has failed. */
     return w->may_be_delivered || w->must_repeat ||

@@ -15,7 +15,6 @@
 #include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
-#include "cluster/parcel.h"
 #include "codec/msg.h"
 #include "stores/messages/line_priv.h"
 #include "stores/core/stores_priv.h"
@@ -171,8 +170,6 @@ static void broadcast_end(struct stores_broadcast *b, enum outcome outcome)
     struct stores_insert *insert = b->insert;
     insert->client->broadcasts.waiting_bytes -= b->charged_bytes;
     insert->broadcast = NULL;
-    if (b->awaits_parcel)
-        insert->parcel = cluster_parcel_free(insert->parcel);
 
     list_del(&b->link);
     buf_deinit(&b->head);
@@ -302,7 +299,7 @@ static bool line_take_turn(struct stores_client *c, struct stores_line *line, us
 
     /* A small message has passed its gate, and has waited here only for its order. */
     bool is_small = b->bucket_count == 1;
-    if (!has_receivers(b) || b->awaits_parcel || !(is_small || check_window(c, now)))
+    if (!has_receivers(b) || b->insert->awaits_parcel || !(is_small || check_window(c, now)))
         return false;
 
     step_send(b);

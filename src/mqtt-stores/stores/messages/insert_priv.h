@@ -17,6 +17,7 @@ struct stores_insert {
     bool is_paced;                      /* its commands count for the window of the broadcasts */
     unsigned receiver_cost;             /* on average, if that of a session is 1 */
     struct cluster_parcel *parcel;      /* of a replay (broadcast.c) */
+    bool awaits_parcel;
     bool is_will, is_replay, is_expendable;
     uint64_t cancel_group;
     usec_t patience;

@@ -97,9 +97,9 @@ void stores_broadcast_count_step(struct stores_insert *insert, struct stores_ste
 
 static void on_parcel_arrived(void *arg)
 {
-    struct stores_broadcast *b = arg;
-    b->awaits_parcel = false;
-    stores_broadcasts_run_soon(b->insert->client);
+    struct stores_insert *insert = arg;
+    insert->awaits_parcel = false;
+    stores_broadcasts_run_soon(insert->client);
 }
 
 /* No publisher has sent the payload of a replay ahead. */
@@ -110,8 +110,8 @@ static void send_ahead(struct stores_broadcast *b, struct str receiver)
     struct inbox_receiver r;
     (void)inbox_insert_receiver_next(&receiver, &r);
     stores_places_add_inbox(&places, r.client);
-    insert->parcel = stores_places_send(&places, buf_str(&b->head), on_parcel_arrived, b);
-    b->awaits_parcel = insert->parcel != NULL;
+    insert->parcel = stores_places_send(&places, buf_str(&b->head), on_parcel_arrived, insert);
+    insert->awaits_parcel = insert->parcel != NULL;
 }
 
 void stores_broadcast_repeat(struct stores_insert *insert, struct str receiver)

@@ -21,7 +21,6 @@ struct stores_broadcast {
     size_t step_count;
     size_t bare_count; /* steps without an answer */
     bool is_abandoned;
-    bool awaits_parcel;                       /* of its insert */
     struct stores_encoded_receivers repeated; /* they need the bytes, and may be in any range */
     size_t next_bucket, bucket_count;         /* a small message has all its receivers in one */
     struct stores_encoded_receivers bucket[];

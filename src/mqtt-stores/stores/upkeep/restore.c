@@ -248,15 +248,14 @@ static void keep_shared(void *arg, struct str name, struct str message)
     stores_shared_spool_put(&restore->shared, name, message);
 }
 
-/* The ranges are frozen, so their routes stay as they are. */
+/* The ranges are frozen, so their routes stay as they are. Without a route, the write of the row that needs
+ * this message fails. */
 static void put_shared(void *arg, struct str name, struct str key)
 {
     struct stores_restore *restore = arg;
     const struct kv_route *route = kv_client_route_of(restore->put_client, key);
     struct buf message = {0};
-    if (route == NULL)
-        restore->outcome = OUTCOME_E_UNAVAILABLE;
-    else if (stores_shared_spool_get(&restore->shared, name, route->tag, &message))
+    if (route != NULL && stores_shared_spool_get(&restore->shared, name, route->tag, &message))
         row_put(restore, key, buf_str(&message));
     buf_deinit(&message);
 }
