@@ -181,7 +181,8 @@ static void check_end(struct model *m, const struct connection *c)
     const char *special = is_healthy(m, end) ? NULL : open_retained_kind(m, c);
     if (c->session && !is_healthy(m, end) && is_single_reader(c->client))
         special = "disconnected: single reader, another node fails";
-    if (c->code == SERVER_BUSY && is_healthy(m, end) && is_single_reader(c->client))
+    bool may_be_busy = c->code == SERVER_BUSY || (c->session && c->connect->version != 5);
+    if (may_be_busy && is_healthy(m, end) && is_single_reader(c->client))
         special = "disconnected: single reader, its range moves";
     if (c->session && !is_persistent(c) &&
         (has_just_recovered(m, c->ended_at) || has_fault_named(m, "small-packets", end)))

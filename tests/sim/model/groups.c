@@ -52,13 +52,23 @@ static bool may_stay_with_member(const struct model *m, const struct group *g,
     return false;
 }
 
-/* Tells whether the connection has a message then that it has not acknowledged. */
-static bool is_working(const struct connection *c, usec_t at)
+static bool has_unacknowledged(const struct connection *c, unsigned qos_min, usec_t at)
 {
     array_each (d, c->deliveries)
-        if (d->line->qos > 0 && d->line->at <= at && at < d->acknowledged_at)
+        if (d->line->qos >= qos_min && d->line->at <= at && at < d->acknowledged_at)
             return true;
     return false;
+}
+
+/* Tells whether the connection has a message then that it has not acknowledged. That may be one of QoS 2 from
+ * an earlier connection, as the history has no repetition of it (MQTT-4.3.3-10). */
+static bool is_working(const struct connection *c, usec_t at)
+{
+    for (const struct connection *earlier = c->session ? c->session->first : c; earlier != c;
+         earlier = earlier->next)
+        if (has_unacknowledged(earlier, /*qos_min=*/2, at))
+            return true;
+    return has_unacknowledged(c, /*qos_min=*/1, at);
 }
 
 static bool is_member(const struct group *g, const struct connection *c)
@@ -238,7 +248,9 @@ static void check_repetitions(struct model *m, const struct group *g, const stru
             continue;
 
         bool is_one_exchange = msg->connection->session == msg->last_connection->session;
-        if (first && first->line->qos == 2 && is_one_exchange && !is_will(msg) &&
+        /* A member that has stalled reads late what it got first, and has lost to the other one since. */
+        bool may_be_earlier = d->line->qos == 1 && d->connection->has_stalled;
+        if (first && first->line->qos == 2 && is_one_exchange && !is_will(msg) && !may_be_earlier &&
             !may_be_interrupted(m, first, d->line->at))
             model_report(m, d->line->at,
                          msg->send_count > 1 ? "twice: QoS 2, repeated publish"

@@ -155,9 +155,10 @@ static bool has_left_work(const struct session *s, usec_t at)
     return c->ended_at <= at && has_open_requests(c);
 }
 
-static void report_missing(struct model *m, const struct message *msg, const struct session *s,
-                           bool is_qos0, usec_t at)
+static void report_missing(struct model *m, const struct message *msg,
+                           const struct subscription *sub, bool is_qos0, usec_t at)
 {
+    const struct session *s = sub->connection->session;
     const char *kind = is_qos0 ? "missing: QoS 0" : "missing";
     if (is_last_word(msg))
         kind = "missing: sent before DISCONNECT";
@@ -165,6 +166,8 @@ static void report_missing(struct model *m, const struct message *msg, const str
         kind = "missing: QoS 0, after a busy connection";
     else if (is_will(msg))
         kind = "missing: will";
+    else if (sub->unsubscribed_at < usec_add(msg->effect.until, 100 * USEC_MSEC))
+        kind = "missing: just before UNSUBSCRIBE";
     model_report(m, at, kind, "%s never gets message %u on %s", s->client->name, msg->line->message,
                  msg->topic->name);
 }
@@ -210,7 +213,7 @@ static void check_due(struct model *m, const struct message *msg, const struct s
                      "%s gets message %u on %s, but not %u before it", s->client->name,
                      successor->line->message, msg->topic->name, msg->line->message);
     } else {
-        report_missing(m, msg, s, is_qos0, deadline);
+        report_missing(m, msg, sub, is_qos0, deadline);
     }
 }
 
