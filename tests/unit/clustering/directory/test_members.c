@@ -743,6 +743,30 @@ START_TEST(new_registrar_grants_a_claim_when_no_owner_comes)
 }
 END_TEST
 
+/* An operator disconnects the client during that wait. Only a granted connection can be told to end. */
+START_TEST(kill_ends_the_wait_of_a_new_registrar)
+{
+    struct directory_owner requester = owner_with_number(1, 5, 0);
+    receive_avoid(1);
+    receive_claim(2, 0, 0);
+    receive_from(&requester, DIRECTORY_KILL);
+    ck_assert_ptr_nonnull(find_sent(2, DIRECTORY_GRANT));
+    ck_assert_uint_eq(find_sent(2, DIRECTORY_DISCONNECT)->value, DIRECTORY_DISCONNECT_KILL);
+}
+END_TEST
+
+/* Another registrar has granted the claim that waits here, and the connection has ended since. */
+START_TEST(waiting_claim_that_registers_waits_no_longer)
+{
+    struct directory_owner first = owner_at(1), second = owner_at(2);
+    receive_claim(1, 0, 0);
+    receive_claim(2, 0, 0);
+    receive_from(&second, DIRECTORY_REGISTER);
+    receive_from(&first, DIRECTORY_RELEASE);
+    ck_assert_ptr_null(find_sent(2, DIRECTORY_GRANT));
+}
+END_TEST
+
 TCase *test_case_members(void)
 {
     TCase *t = tcase_create("members");
@@ -776,5 +800,7 @@ TCase *test_case_members(void)
     tcase_add_loop_test(t, reported_node_is_avoided_until_it_confirms_a_probe, 0, 4);
     tcase_add_test(t, new_registrar_waits_for_an_owner_that_is_moving_to_it);
     tcase_add_test(t, new_registrar_grants_a_claim_when_no_owner_comes);
+    tcase_add_test(t, kill_ends_the_wait_of_a_new_registrar);
+    tcase_add_test(t, waiting_claim_that_registers_waits_no_longer);
     return t;
 }

@@ -55,6 +55,17 @@ START_TEST(publish_fails_while_the_other_loop_is_busy)
 }
 END_TEST
 
+/* The group has no queue that could keep the message, as its only member has QoS 0. */
+START_TEST(publish_fails_while_the_loop_of_a_member_is_busy)
+{
+    static const char packet[] = "\x82\x0f\0\1\0\x0a$share/g/f\0";
+    unsigned member = clients_new(0), from_loop = !clients_conn[member]->loop->index;
+    clients_send(member, packet, sizeof packet - 1);
+    FIXTURE_UNTIL(publish(from_loop, false, STR("")) == 0);
+    ck_assert_int_eq(fill_queue(from_loop), CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+}
+END_TEST
+
 /* The large messages of one publisher must not get the message of another client refused. */
 START_TEST(full_queue_takes_the_message_of_a_client)
 {
@@ -89,6 +100,7 @@ Suite *suite_loop_link(void)
     tcase_add_checked_fixture(t, setup, clients_teardown);
     tcase_set_timeout(t, 60);
     tcase_add_test(t, publish_fails_while_the_other_loop_is_busy);
+    tcase_add_test(t, publish_fails_while_the_loop_of_a_member_is_busy);
     tcase_add_test(t, full_queue_takes_the_message_of_a_client);
     suite_add_tcase(s, t);
     return s;

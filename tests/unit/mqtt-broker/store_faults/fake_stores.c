@@ -578,7 +578,7 @@ void stores_group_progress(struct stores_client *c, const struct stores_session 
 {
     (void)member;
     c->stores.has_finished_job |= p->finished.n > 0;
-    call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
+    call_with_done(c, FAKE_STORES_PROGRESS, done, arg);
 }
 
 void stores_queue_read(struct stores_client *c, struct str tenant, struct str name,
@@ -674,13 +674,14 @@ bool stores_may_read_ahead(const struct stores_client *c)
 
 void stores_fetched_keep(const struct stores_fetched *f, const struct stores_fetched **slot)
 {
-    (void)f;
-    (void)slot;
+    static struct stores_fetched kept; /* its delivery is that of fake_stores_queue */
+    kept = *f;
+    *slot = &kept;
 }
 
 void stores_fetched_free(const struct stores_fetched **slot)
 {
-    (void)slot;
+    *slot = NULL;
 }
 
 void stores_will_done(struct stores_client *c, struct str tenant, struct str client,

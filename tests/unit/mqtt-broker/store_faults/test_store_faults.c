@@ -35,11 +35,34 @@ START_TEST(failed_fetch_is_repeated)
 }
 END_TEST
 
-/* A persistent member gets a job of QoS 2 and stores it in its inbox, but no push follows. */
-static void store_job_without_push(const struct codec_msg *msg)
+/* The session gets room, and the push arrives before it continues with what it has read. */
+START_TEST(message_that_is_read_ahead_and_pushed_arrives_once)
 {
-    fake_stores_enable_long_queues(stores);
-    ck_assert_uint_eq(CONNECT_STORED(), 0);
+    static const struct codec_msg msg = {.topic = {"f", 1}, .payload = {"x", 1}, .qos = 1};
+    const struct stores_delivery first = {.seq = 1, .msg = &msg, .qos = 1},
+                                 second = {.seq = 2, .msg = &msg, .qos = 1};
+    ck_assert_uint_eq(connect_with("\0\4MQTT\5\2\0\0\x08\x11\0\0\1\0\x21\0\1\0\1c", 22), 0);
+    struct broker_conn *c = container_of(broker->loop[0].conns.next, struct broker_conn, link);
+    broker_inbox_reader_deliver(c, &first, 1);
+    ck_str(receive_packet(CODEC_MQTT_PUBLISH), STR("\0\1f\0\2\0x"));
+    fake_stores_queue(stores, &second);
+    ck_assert(broker_inbox_reader_look(c));
+    TURN_UNTIL(c->deliver.reader->ahead != NULL);
+
+    struct codec_mqtt_packet puback = {.type = CODEC_MQTT_PUBACK, .body = STR("\0\2"), .len = 4};
+    broker_conn_step(c, &(struct session_event){.type = SESSION_EV_PACKET, .packet = &puback});
+    broker_inbox_reader_deliver(c, &second, 1);
+    ck_str(receive_packet(CODEC_MQTT_PUBLISH), STR("\0\1f\0\3\0x"));
+    SEND("\x40\2\0\3");
+    TURN_UNTIL(c->deliver.reader->ahead == NULL);
+    SEND("\xc0\0");
+    (void)receive_packet(CODEC_MQTT_PINGRESP);
+}
+END_TEST
+
+/* The client joins a group with QoS 2, and the queue of the group gives it a job. */
+static struct broker_member *lease_job(const struct codec_msg *msg)
+{
     SEND("\x82\x11\0\1\0\0\x0b$oshare/g/f\2");
     ck_assert_uint_eq((uint8_t)receive_packet(CODEC_MQTT_SUBACK).p[3], 2);
 
@@ -48,6 +71,15 @@ static void store_job_without_push(const struct codec_msg *msg)
     TURN_UNTIL(m->machine.fetch == MEMBER_FETCH_IDLE);
     struct stores_delivery job = {.seq = 1, .msg = msg, .qos = 2, .lease = {.seq = 1}};
     ck_assert(broker_member_on_leased(broker, 0, &(struct stores_leased){m->id, 1, 1, 2, &job}));
+    return m;
+}
+
+/* A persistent member gets a job of QoS 2 and stores it in its inbox, but no push follows. */
+static void store_job_without_push(const struct codec_msg *msg)
+{
+    fake_stores_enable_long_queues(stores);
+    ck_assert_uint_eq(CONNECT_STORED(), 0);
+    struct broker_member *m = lease_job(msg);
     TURN_UNTIL(fake_stores_inserted(stores).n == 1 && !broker_job_first(m, MEMBER_PASSED_ON)->msg);
 }
 
@@ -78,6 +110,17 @@ START_TEST(job_that_is_purged_from_the_inbox_ends)
     store_job_without_push(&job_msg);
     broker_member_on_verify(broker, 0);
     TURN_UNTIL(fake_stores_has_finished_job(stores));
+}
+END_TEST
+
+/* An earlier attempt may have claimed the job. Then nobody else gets it, and this member must not send it. */
+START_TEST(clean_member_is_disconnected_if_its_queue_drops_it_during_a_claim)
+{
+    fake_stores_enable_long_queues(stores);
+    ck_assert_uint_eq(CONNECT_CLEAN(), 0);
+    (void)lease_job(&job_msg);
+    fake_stores_set_outcome(stores, FAKE_STORES_PROGRESS, OUTCOME_E_CONFLICT);
+    ck_assert_uint_eq((uint8_t)receive_packet(CODEC_MQTT_DISCONNECT).p[0], 0x83);
 }
 END_TEST
 
@@ -625,6 +668,8 @@ Suite *unit_suites(int i)
     tcase_add_test(t, stored_state_follows_an_outdated_one_with_qos0);
     tcase_add_test(t, state_whose_push_is_lost_comes_from_the_inbox);
     tcase_add_test(t, job_that_is_purged_from_the_inbox_ends);
+    tcase_add_test(t, message_that_is_read_ahead_and_pushed_arrives_once);
+    tcase_add_test(t, clean_member_is_disconnected_if_its_queue_drops_it_during_a_claim);
     tcase_add_test(t, unknown_authentication_method);
     tcase_add_test(t, subscribe_fails_when_the_route_is_not_added);
     tcase_add_test(t, subscribe_fails_when_the_group_is_full);

@@ -242,5 +242,6 @@ static inline size_t match_count(struct str topic)
 }
 
 TCase *test_case_pushes(void);
+TCase *test_case_queues(void);
 TCase *test_case_retained(void);
 TCase *test_case_routes(void);

@@ -755,6 +755,7 @@ Suite *unit_suites(int i)
     suite_add_tcase(s, t);
     suite_add_tcase(s, test_case_routes());
     suite_add_tcase(s, test_case_pushes());
+    suite_add_tcase(s, test_case_queues());
     suite_add_tcase(s, test_case_retained());
     return s;
 }
