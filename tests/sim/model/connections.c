@@ -66,6 +66,16 @@ static const char *open_retained_kind(const struct model *m, const struct connec
     return NULL;
 }
 
+/* Tells whether a contended retained message of the connection has waited for seconds at its end. */
+static bool is_held_up_by_rivals(const struct model *m, const struct connection *c)
+{
+    array_each (msg, m->messages)
+        if (msg->connection == c && msg->line->retain && msg->answered_at >= c->ended_at &&
+            msg->line->at + ANSWER_USEC_MAX < c->ended_at && has_rival(msg, msg->effect))
+            return true;
+    return false;
+}
+
 static bool follows_abandoned_connect(const struct model *m, const struct connection *c)
 {
     for (const struct connection *early = c->previous;
@@ -153,7 +163,7 @@ static void check_end(struct model *m, const struct connection *c)
     char kind[CHECK_KIND_MAX];
     if (c->ending != ENDING_BROKEN || c->disconnect || c->has_stalled || may_be_taken_over(c))
         return;
-    if (ejected_at(m, c->client, end) != USEC_NEVER)
+    if (ejected_at(m, c->client, c->session ? end : life_of(c)) != USEC_NEVER)
         return;
     if (is_concerned(m, c->connect->node, end)) {
         check_reason(m, c);
@@ -178,7 +188,12 @@ static void check_end(struct model *m, const struct connection *c)
     if (c->session && !is_persistent(c) && may_still_be_sick(m, c->connect->node, c->ended_at))
         return;
 
-    const char *special = is_healthy(m, end) ? NULL : open_retained_kind(m, c);
+    const char *special = open_retained_kind(m, c);
+    if (special && is_healthy(m, end))
+        special = is_held_up_by_rivals(m, c) ? "disconnected: two writers" : NULL;
+    if (!special && c->session && has_open_requests(c) && !is_healthy(m, end) &&
+        !only_fault(m, end))
+        special = "disconnected: publisher, another node fails again";
     if (c->session && !is_healthy(m, end) && is_single_reader(c->client))
         special = "disconnected: single reader, another node fails";
     bool may_be_busy = c->code == SERVER_BUSY || (c->session && c->connect->version != 5);
@@ -197,6 +212,8 @@ static void check_end(struct model *m, const struct connection *c)
     if (!c->session && c->previous && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX &&
         (is_healthy(m, end) || has_open_requests(c->previous)))
         special = "refused: behind its previous connection";
+    if (c->session && follows_abandoned_connect(m, c))
+        special = "after an abandoned CONNECT";
     if (has_throttled_rival(c))
         special = "disconnected: by its throttled CONNECT";
     model_report(m, c->ended_at,
@@ -263,14 +280,20 @@ static void check_request(struct model *m, const struct connection *c, const str
     if (r->code < 0x80 || (is_at_failure && r->line->kind == HISTORY_PUBLISH && !is_persistent(c)))
         return;
 
-    /* QUEUES, "A full queue": "A client of MQTT 5 gets PUBACK 0x97". */
+    /* QUEUES, "A full queue": "A client of MQTT 5 gets PUBACK 0x97". While nodes fail, the operator may be
+     * unable to lift the limit. */
+    struct span limited = {is_healthy(m, wait) ? wait.from : 0, wait.until};
     if (r->code == QUOTA_EXCEEDED && r->line->kind == HISTORY_PUBLISH &&
-        has_fault_named(m, "full-queues", wait))
+        has_fault_named(m, "full-queues", limited))
         return;
 
-    model_report(m, r->answered_at,
-                 is_at_failure ? "refused: for good" : circumstances(m, "refused", wait, kind),
-                 "%s gets code 0x%02X for %s", c->client->name, r->code, r->line->topic);
+    const char *refused =
+        is_at_failure ? "refused: for good" : circumstances(m, "refused", wait, kind);
+    if (r->line->kind == HISTORY_SUBSCRIBE &&
+        intervened_at(m, c->client, HISTORY_UNSUB, wait) != USEC_NEVER)
+        refused = "refused: SUBSCRIBE, as the operator unsubscribes it";
+    model_report(m, r->answered_at, refused, "%s gets code 0x%02X for %s", c->client->name, r->code,
+                 r->line->topic);
 }
 
 static void check_stranded(struct model *m, const struct connection *c)

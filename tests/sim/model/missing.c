@@ -155,6 +155,17 @@ static bool has_left_work(const struct session *s, usec_t at)
     return c->ended_at <= at && has_open_requests(c);
 }
 
+/* Tells whether it is a contended retained message, or closely follows one in its connection. */
+static bool waits_for_rivals(const struct model *m, const struct message *msg)
+{
+    array_each (early, m->messages)
+        if (early->connection == msg->connection && early->line <= msg->line &&
+            early->line->retain && early->line->at + MODEL_PROMPT_USEC > msg->line->at &&
+            has_rival(early, early->effect))
+            return true;
+    return false;
+}
+
 static void report_missing(struct model *m, const struct message *msg,
                            const struct subscription *sub, bool is_qos0, usec_t at)
 {
@@ -166,6 +177,8 @@ static void report_missing(struct model *m, const struct message *msg,
         kind = "missing: QoS 0, after a busy connection";
     else if (is_will(msg))
         kind = "missing: will";
+    else if (is_held_up(msg) || (msg->line->qos == 0 && waits_for_rivals(m, msg)))
+        kind = "missing: QoS 0, held up by two writers";
     else if (sub->unsubscribed_at < usec_add(msg->effect.until, 100 * USEC_MSEC))
         kind = "missing: just before UNSUBSCRIBE";
     model_report(m, at, kind, "%s never gets message %u on %s", s->client->name, msg->line->message,

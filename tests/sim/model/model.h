@@ -191,6 +191,13 @@ static inline bool is_last_word(const struct message *msg)
            c->ended_at <= msg->effect.until;
 }
 
+/* No answer shows how long a message of QoS 0 has waited, but its first delivery does. */
+static inline bool is_held_up(const struct message *msg)
+{
+    return msg->line->qos == 0 && msg->deliveries.count > 0 &&
+           msg->deliveries.at[0]->line->at > usec_add(msg->effect.until, MODEL_PROMPT_USEC);
+}
+
 /* ---- check.c ---- */
 
 void *model_new(struct model *m, size_t size);

@@ -41,6 +41,10 @@ static bool precedes_in_client(const struct model *m, const struct message *a,
                                const struct message *b)
 {
     const struct connection *early = a->connection, *late = b->connection;
+
+    /* MQTT 5, section 4.3.2: a receiver cannot tell a repetition of QoS 1 from a new message. */
+    if (a->line->qos == 1 && a->last_connection->connect > b->last_connection->connect)
+        return false;
     if (early == late)
         return !is_will(a) && (is_will(b) ? a->answered_at != USEC_NEVER && a->send_count == 1
                                           : a->line < b->line && !may_be_late(m, a));
@@ -96,13 +100,6 @@ static bool has_other_writer(const struct state *s, const struct message *msg)
         if (is_write(other, s->at) && other->connection->client != msg->connection->client)
             return true;
     return false;
-}
-
-/* No answer shows how long a message of QoS 0 has waited, but its first delivery does. */
-static bool is_held_up(const struct message *msg)
-{
-    return msg->line->qos == 0 && msg->deliveries.count > 0 &&
-           msg->deliveries.at[0]->line->at > usec_add(msg->effect.until, MODEL_PROMPT_USEC);
 }
 
 /* A will waits for the messages of its connection. */
@@ -243,6 +240,14 @@ static bool may_be_lost_push(const struct model *m, const struct state *s,
            !is_healthy(m, s->stored->effect);
 }
 
+#define LEFT_OPEN "wrong picture: QoS 2 that its publisher gives up"
+
+static bool is_left_open(const struct message *msg)
+{
+    return msg->line->qos == 2 && !is_will(msg) && msg->answered_at == USEC_NEVER &&
+           msg->last_connection->ended_at != USEC_NEVER;
+}
+
 static bool is_behind_long_backlog(const struct delivery *d)
 {
     return d->message && d->line->qos > 0 && is_persistent(d->connection) &&
@@ -274,10 +279,12 @@ static void check_picture(struct model *m, const struct state *s, const struct c
     /* GUARANTEES, "The rule": "A new subscription gets all matching retained messages." */
     if (!last) {
         bool is_live = sub->line < s->stored->line && may_be_lost_push(m, s, c, sub);
+        const char *missing = is_live ? LOST_PUSH : "missing: retained";
+        if (sub->line < s->stored->line && is_left_open(s->stored))
+            missing = LEFT_OPEN;
         if (sub->connection == c && sub->line->handling == 0)
-            model_report(m, s->at, is_live ? LOST_PUSH : "missing: retained",
-                         "%s never gets the retained message %u on %s", c->client->name,
-                         number_of(s->stored), s->topic->name);
+            model_report(m, s->at, missing, "%s never gets the retained message %u on %s",
+                         c->client->name, number_of(s->stored), s->topic->name);
         return;
     }
 
@@ -289,6 +296,8 @@ static void check_picture(struct model *m, const struct state *s, const struct c
     describe(m, s, last->message, "wrong picture", kind);
     if (!s->stored)
         str_copy(kind, sizeof kind, STR("wrong picture: cleared topic"));
+    else if (!last->message && has_rival(s->stored, s->stored->effect))
+        str_copy(kind, sizeof kind, STR("wrong picture: another writer clears it"));
     else if (last->line->dup && last->line->qos == 1)
         str_copy(kind, sizeof kind, STR("wrong picture: duplicate of QoS 1"));
     else if (may_be_lost_push(m, s, c, sub))

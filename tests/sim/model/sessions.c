@@ -136,10 +136,11 @@ static struct session *session_new(struct model *m, struct connection *c)
     return s;
 }
 
-/* Tells whether a connection without a CONNACK lies between c and the last accepted one. */
+/* Tells whether a connection without a CONNACK lies between c and the last accepted one, or may have taken
+ * effect after that one. */
 static bool follows_unanswered(const struct connection *c)
 {
-    return c->previous && c->previous->accepted_at == USEC_NEVER;
+    return c->previous && (c->previous->accepted_at == USEC_NEVER || has_rival_before(c->previous));
 }
 
 static void check_present(struct model *m, const struct connection *c, struct span old_end)

@@ -126,6 +126,8 @@ static void check_subscription(struct model *m, const struct delivery *d)
     else if (!has_sub && is_behind_change(d) &&
              has_fault_named(m, "salvage", (struct span){0, d->line->at}))
         REPORT(m, d, "after UNSUBSCRIBE: salvaged routes", "for a subscription that it has ended");
+    else if (!has_sub && !d->group && is_held_up(d->message))
+        REPORT(m, d, "not subscribed: QoS 0, held up", "which was sent before its SUBSCRIBE");
     else if (!has_sub)
         REPORT(m, d,
                d->group && d->line->qos == 0 ? "not subscribed: group, QoS 0" : "not subscribed",
@@ -139,7 +141,9 @@ static void check_subscription(struct model *m, const struct delivery *d)
     else if (!has_qos)
         REPORT(m, d, "wrong options: QoS", "with another QoS (MQTT-3.8.4-8)");
     else if (!has_flag)
-        REPORT(m, d, "wrong options: RETAIN", "with the wrong RETAIN (MQTT 5, 3.3.1.3)");
+        REPORT(m, d,
+               is_correction ? "wrong options: RETAIN, retained copy" : "wrong options: RETAIN",
+               "with the wrong RETAIN (MQTT 5, 3.3.1.3)");
     else if (!has_identifier)
         REPORT(m, d, "wrong options: identifier", "with a wrong Subscription Identifier");
 }
