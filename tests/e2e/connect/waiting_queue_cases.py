@@ -110,6 +110,14 @@ def test_waiting_publisher_that_leaves_gets_its_will_published(w):
     assert watcher.message() == ("will", "gone")
 
 
+def test_waiting_publisher_that_falls_silent_gets_its_will_published(w):
+    n = queue_node(w)
+    add_full_queue(w, n)
+    watcher, p = subscribed(n, "will", 1), connected(n, will=("will", "gone", 1), keepalive=1)
+    publish_numbers(p, "a/b", 50)
+    assert watcher.message() == ("will", "gone")
+
+
 def test_disconnect_behind_waiting_messages_cancels_the_will(w):
     n = queue_node(w)
     add_full_queue(w, n)

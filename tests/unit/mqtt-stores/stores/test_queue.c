@@ -1,4 +1,5 @@
 /* The stores: named queues.  SPDX-License-Identifier: Apache-2.0 */
+#include "definition/dead_letter.h"
 #include "definition/queue.h"
 #include "stores/dead_letter.h"
 #include "stores/queue.h"
@@ -59,6 +60,70 @@ START_TEST(rewind_ends_if_its_messages_are_gone)
 }
 END_TEST
 
+static void on_queue(void *arg, enum outcome outcome, const struct stores_session_info *s)
+{
+    struct answer *a = arg;
+    ck_assert_int_eq(outcome, OUTCOME_OK);
+    a->attached.incarnation = s->incarnation;
+    answer_done(a, outcome);
+}
+
+/* id: the name with STORES_QUEUE_PREFIX. */
+static struct stores_session queue_add(struct str name, struct str id)
+{
+    char error[CODEC_JSON_ERROR_MAX], merge_error[DEFINITION_ERROR_MAX];
+    struct codec_json *patch = codec_json_parse(STR("{\"filter\": [\"unused\"]}"), error);
+    struct buf definition = {0};
+    ck_assert(definition_queue_merge(name, STR(""), patch, &definition, merge_error));
+
+    struct answer a;
+    struct stores_declaration d = {TENANT, name, buf_str(&definition), STR("")};
+    CALL_AND_WAIT(a, stores_queue_declare(client[0], &d, answer_done, &a));
+    CALL_AND_WAIT(a, stores_queue_read(client[0], TENANT, name, on_queue, &a));
+    codec_json_free(patch);
+    buf_deinit(&definition);
+    return (struct stores_session){TENANT, id, a.attached.incarnation, 0};
+}
+
+static void dead_letter_insert(const struct stores_session *queue, struct str died_in)
+{
+    struct answer a;
+    struct buf props = {0};
+    struct codec_msg msg = {.topic = STR("job"), .payload = STR("x"), .qos = 1};
+    struct stores_receiver r = {
+        .client = queue->client, .incarnation = queue->incarnation, .qos = 1};
+    definition_death_put(&props, &(struct definition_death){died_in, STR("failed"), 1, 0, 0}, &msg);
+    msg.props = buf_str(&props);
+    CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &msg, &(struct stores_origin){0}, &r, 1,
+                                   on_inserted, &a));
+    ck_assert_uint_eq(a.inserted.stored, 1);
+    buf_deinit(&props);
+}
+
+static void on_retried(void *arg, const struct stores_retried *result)
+{
+    struct answer *a = arg;
+    a->count = (unsigned)result->count;
+    answer_done(a, result->outcome);
+}
+
+/* Another operator deletes the queue of the dead letters after the retry has read them. */
+START_TEST(retry_fails_if_it_cannot_remove_a_dead_letter)
+{
+    struct stores_retry what = {.from = queue_add(STR("old"), STR(STORES_QUEUE_PREFIX "old")),
+                                .to = queue_add(STR("jobs"), STR(STORES_QUEUE_PREFIX "jobs")),
+                                .until = 1};
+    dead_letter_insert(&what.from, STR("jobs"));
+
+    struct answer retried = {0}, deleted;
+    stores_dead_letters_retry(client[0], &what, on_retried, &retried);
+    CALL_AND_WAIT(deleted, stores_delete_session(client[0], &what.from, answer_done, &deleted));
+    wait_for(&retried);
+    ck_assert_uint_eq(retried.count, 1);
+    ck_assert_int_ne(retried.outcome, OUTCOME_OK);
+}
+END_TEST
+
 TCase *test_case_queues(void)
 {
     TCase *t = tcase_create("queues");
@@ -66,5 +131,6 @@ TCase *test_case_queues(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, dead_queue_collects_two_topics_that_are_added_together);
     tcase_add_test(t, rewind_ends_if_its_messages_are_gone);
+    tcase_add_test(t, retry_fails_if_it_cannot_remove_a_dead_letter);
     return t;
 }

@@ -8,6 +8,7 @@
 #include "lib/steady_clock.h"
 #include "stores/upkeep/orphan_priv.h"
 #include "unit/clustering/directory/register.h"
+#include "stores/upkeep/restore_shared_priv.h"
 #include "unit/mqtt-stores/stores/node.h"
 
 /* ---- sessions -------------------------------------------------------------------------------- */
@@ -724,6 +725,17 @@ START_TEST(session_stays_attached_when_its_node_is_just_back)
 }
 END_TEST
 
+START_TEST(spool_of_a_restore_reports_a_file_that_it_cannot_create)
+{
+    struct stores_shared_spool spool = {.dir = "/dev/null"};
+    struct buf message = {0};
+    stores_shared_spool_put(&spool, STR("name"), STR("message"));
+    ck_assert_int_eq(spool.error, -ENOTDIR);
+    ck_assert(!stores_shared_spool_get(&spool, STR("name"), /*range_tag=*/1, &message));
+    stores_shared_spool_deinit(&spool);
+}
+END_TEST
+
 Suite *unit_suites(int i)
 {
     if (i > 0)
@@ -752,6 +764,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, next_connection_waits_for_the_will);
     tcase_add_test(t, sessions_are_listed_and_expired);
     tcase_add_test(t, session_stays_attached_when_its_node_is_just_back);
+    tcase_add_test(t, spool_of_a_restore_reports_a_file_that_it_cannot_create);
     suite_add_tcase(s, t);
     suite_add_tcase(s, test_case_routes());
     suite_add_tcase(s, test_case_pushes());
