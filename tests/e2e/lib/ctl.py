@@ -11,6 +11,9 @@ import time
 from deadlines import DEADLINE
 from waiting import CLUSTER_TIMEOUT, retry
 
+# A bulk command prints this when it takes long, as on a busy machine.
+PROGRESS = re.compile(r"^bilrostctl: \d+ of \d+ (lines are checked|changes of this step are done)\n", re.MULTILINE)
+
 
 def ctl_path(w):
     return os.path.join(os.path.dirname(w.args.broker), "bilrostctl")
@@ -28,7 +31,7 @@ def ctl(w, n, *argv, **kw):
 
 def checked_output(answer):
     code, out, err = answer
-    assert code == 0 and err == "", answer
+    assert code == 0 and PROGRESS.sub("", err) == "", answer
     return out
 
 
