@@ -280,11 +280,9 @@ static void check_request(struct model *m, const struct connection *c, const str
     if (r->code < 0x80 || (is_at_failure && r->line->kind == HISTORY_PUBLISH && !is_persistent(c)))
         return;
 
-    /* QUEUES, "A full queue": "A client of MQTT 5 gets PUBACK 0x97". While nodes fail, the operator may be
-     * unable to lift the limit. */
-    struct span limited = {is_healthy(m, wait) ? wait.from : 0, wait.until};
+    /* QUEUES, "A full queue": "A client of MQTT 5 gets PUBACK 0x97". */
     if (r->code == QUOTA_EXCEEDED && r->line->kind == HISTORY_PUBLISH &&
-        has_fault_named(m, "full-queues", limited))
+        has_fault_named(m, "full-queues", wait))
         return;
 
     const char *refused =

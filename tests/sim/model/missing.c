@@ -178,7 +178,7 @@ static void report_missing(struct model *m, const struct message *msg,
     else if (is_will(msg))
         kind = "missing: will";
     else if (is_held_up(msg) || (msg->line->qos == 0 && waits_for_rivals(m, msg)))
-        kind = "missing: QoS 0, held up by two writers";
+        kind = "missing: QoS 0, held up";
     else if (sub->unsubscribed_at < usec_add(msg->effect.until, 100 * USEC_MSEC))
         kind = "missing: just before UNSUBSCRIBE";
     model_report(m, at, kind, "%s never gets message %u on %s", s->client->name, msg->line->message,

@@ -137,7 +137,7 @@ static struct session *session_new(struct model *m, struct connection *c)
 }
 
 /* Tells whether a connection without a CONNACK lies between c and the last accepted one, or may have taken
- * effect after that one. */
+ * effect after that one. LIMITS, "Links that fail": of two such connections, "either can stay". */
 static bool follows_unanswered(const struct connection *c)
 {
     return c->previous && (c->previous->accepted_at == USEC_NEVER || has_rival_before(c->previous));

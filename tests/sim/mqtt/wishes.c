@@ -12,6 +12,7 @@ struct wish {
     const char *request;
     char body[CALL_TARGET_MAX];
     bool is_on;
+    bool is_about_node; /* otherwise any node takes the request */
     bool is_asking, must_ask;
 };
 
@@ -25,6 +26,8 @@ static void on_answer(const struct call *call, struct str body)
 
     w->is_asking = false;
     w->must_ask |= call->status != 200;
+    if (call->status != 200 && !w->is_about_node)
+        w->node = (w->node + 1) % play.settings->node_count;
     sys_event_set(&w->next, sys_now() + (call->status == 200 ? 0 : USEC_SEC));
 }
 
@@ -58,6 +61,7 @@ static void wish_set(struct wish *w, bool is_on, const char *request, const char
 void wish_drain(uint32_t node, bool is_on)
 {
     drains[node].node = node;
+    drains[node].is_about_node = true;
     wish_set(&drains[node], is_on, is_on ? "PUT /drain" : "DELETE /drain", "");
 }
 
