@@ -8,6 +8,8 @@ enum format {
     FORMAT_RECORDED = 3,
     /* The last before any default changed. Earlier versions left no mark that would tell them apart. */
     FORMAT_UNMARKED = 5,
+    /* That of the previous release, and the oldest that a node writes. */
+    FORMAT_PREVIOUS = 6,
     FORMAT_NEWEST = 7,
 };
 
