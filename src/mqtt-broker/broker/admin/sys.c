@@ -219,7 +219,7 @@ static void stats_gossip(struct broker_sys *s)
     s->row = row;
 }
 
-/* Returns 0 behind the end: the row of an older node has only the first values. */
+/* Returns 0 behind the end: a later version may add values to the row. */
 static uint64_t row_take(struct codec_cursor *c)
 {
     uint64_t v = codec_cursor_varint(c);

@@ -405,7 +405,7 @@ enum auth_acl_cover broker_access_subscribe(struct broker_conn *c, const struct 
     if (verdict == AUTH_HTTP_ERROR)
         return AUTH_ACL_NONE;
     enum auth_acl_cover cover = cover_with(c, filter, sub->qos, verdict);
-    if (broker_rights_suffice(c, cover, sub->filter.kind != CODEC_TOPIC_NORMAL))
+    if (cover != AUTH_ACL_NONE)
         broker_access_filter_add(c, &sub->filter, verdict);
     return cover;
 }

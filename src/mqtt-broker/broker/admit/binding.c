@@ -18,8 +18,7 @@ struct binding_check {
 
 bool broker_binding_is_on(const struct broker_conn *c)
 {
-    return c->settings->value.session_bound_to_user &&
-           stores_can(c->loop->stores, FORMAT_CAN_BOUND_SESSIONS);
+    return c->settings->value.session_bound_to_user;
 }
 
 static bool is_of_other_user(const struct broker_conn *c, const struct stores_session_info *s)

@@ -30,8 +30,7 @@ struct reader {
 
 static bool has_service(const struct cluster_view *view, const struct cluster_member *m)
 {
-    return m && m->version_max >= format_needs[FORMAT_CAN_SHARED_LOGINS].protocol &&
-           cluster_is_live(view, &m->uuid, m->epoch) && !uuid_eq(&m->uuid, cluster_self(view));
+    return m && cluster_is_live(view, &m->uuid, m->epoch) && !uuid_eq(&m->uuid, cluster_self(view));
 }
 
 static struct cluster_call call_of(const struct uuid *node, const struct buf *payload)

@@ -94,9 +94,6 @@ static void rehash_add(struct broker_loop *l, const struct auth_account *a, stru
     if (password.n == 0 || !crypto_hash_is_weak(buf_str(&a->hash)) ||
         l->admit.rehash_bytes > WAITING_BYTES_MAX)
         return;
-    /* An older node would take the new hash for a new password, and disconnect the user. */
-    if (!stores_can(l->stores, FORMAT_CAN_FOREIGN_HASHES))
-        return;
 
     struct rehash init = {.loop = l,
                           .user = buf_str(&a->name),

@@ -62,7 +62,7 @@ bool broker_rights_may_share(const struct broker_conn *c, struct str subscriptio
     struct codec_topic_filter f;
     if (codec_topic_filter_parse(subscription, NULL, &f) != 0 || broker_rights_deny_group(c, &f))
         return false;
-    return broker_rights_suffice(c, broker_rights_covers(c, f.filter, qos), /*is_shared=*/true);
+    return broker_rights_covers(c, f.filter, qos) != AUTH_ACL_NONE;
 }
 
 enum auth_acl_verdict broker_rights_rule_for(const struct broker_conn *c, struct str name,

@@ -53,13 +53,3 @@ enum auth_acl_cover broker_rights_acl_covers(const struct broker_conn *c,
 
 /* The access rules for c; NULL: none. c->admit.access comes before them. */
 const struct auth_acl *broker_rights_acl(const struct broker_conn *c);
-
-/* Tells whether the rules cover enough of a filter. In a shared subscription, the member declines the other
- * topics, which needs data format 4. */
-static inline bool broker_rights_suffice(const struct broker_conn *c, enum auth_acl_cover cover,
-                                         bool is_shared)
-{
-    return cover == AUTH_ACL_ALL ||
-           (cover == AUTH_ACL_SOME &&
-            (!is_shared || stores_can(c->loop->stores, FORMAT_CAN_GROUP_ROLES)));
-}

@@ -32,7 +32,6 @@
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/presence_priv.h"
-#include "broker/publish/share_priv.h"
 #include "broker/report/report_priv.h"
 #include "net/clock.h"
 
@@ -505,11 +504,8 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present)
     c->opened_hlc = hlc_of_ms(broker_loop_time_ms(c->loop));
     telemetry_metric_add(m, METRIC_CONNECTIONS, 1);
     telemetry_metric_add(m, METRIC_CONNECT, 1);
-    if (session_is_persistent(c->session)) {
+    if (session_is_persistent(c->session))
         telemetry_metric_add(m, METRIC_PSESSION_LIVE, 1);
-        broker_share_set_connected(c->loop->broker, session_client_id(c->session),
-                                   broker_inbox_of(c).incarnation, /*is_connected=*/true);
-    }
     broker_settings_update_rates(c);
 
     /* The waits that a throttle has imposed say nothing about this node. */

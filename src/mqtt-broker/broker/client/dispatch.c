@@ -39,7 +39,6 @@
 #include "broker/publish/order_priv.h"
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/room_priv.h"
-#include "broker/publish/share_priv.h"
 #include "broker/report/rates_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/report/trace_priv.h"
@@ -142,8 +141,6 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
         if (session_is_persistent(c->session)) {
             telemetry_metric_sub(m, METRIC_PSESSION_LIVE, 1);
             telemetry_metric_sub(m, METRIC_PSUB_NUM, c->client.stored_sub_count);
-            broker_share_set_connected(l->broker, session_client_id(c->session),
-                                       broker_inbox_of(c).incarnation, /*is_connected=*/false);
         }
         telemetry_metric_add(m, METRIC_DISCONNECT, 1);
         auth_throttle_disconnected(l->broker->throttle, c->tenant->name.view,

@@ -32,11 +32,7 @@ static bool is_kept(const struct broker_conn *c)
     if (!session_is_persistent(s))
         return session_will(s) || broker_subscribe_has_qos(c) || session_inflight_count(s) > 0;
 
-    /* In an older format, a will cannot wait for its client. */
-    bool would_publish_will = session_will(s) &&
-                              !c->settings->value.no_lwt_when_server_shutting_down &&
-                              !stores_can(c->loop->stores, FORMAT_CAN_LATE_WILLS);
-    return would_publish_will || session_expiry_sec(s) == 0;
+    return session_expiry_sec(s) == 0;
 }
 
 /* ---- the chosen clients of a loop ---- */

@@ -15,7 +15,7 @@
 struct broker_intake {
     uint64_t admitted_count; /* in the last second */
     bool is_congested;       /* they wait long at one of the nodes */
-    bool is_incomplete;      /* a node has not told, as an older version does not */
+    bool is_incomplete;      /* a node has not told */
 };
 
 /* The rate for the next step. */

@@ -478,7 +478,7 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
                                     ? broker_access_subscribe(c, in, item->request->done != NULL)
                                     : broker_rights_covers(c, in->filter.filter, in->qos);
     item->needs_acl_check = cover == AUTH_ACL_SOME;
-    if (broker_rights_suffice(c, cover, in->filter.kind != CODEC_TOPIC_NORMAL))
+    if (cover != AUTH_ACL_NONE)
         return SESSION_SUB_PERFORM;
     broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text, broker_access_error_text(c));
     return result_set(item, broker_access_refusal(c, AUTH_ACL_READ, in->filter.filter, in->qos));

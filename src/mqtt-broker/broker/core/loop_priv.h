@@ -92,10 +92,6 @@ struct broker_listener {
 /* Connections share a slot by hash. A collision lets a shared subscription skip a member. */
 #define BROKER_STALLED_SLOTS 4096
 
-/* Sessions share a slot by hash. After a collision a message may be stored for a member that is not
- * connected. */
-#define BROKER_CONNECTED_SLOTS ((size_t)1 << 18)
-
 struct broker {
     struct broker_conf conf;
     struct net_loop **net_loops; /* owns conf.loop */
@@ -129,8 +125,6 @@ struct broker {
     _Atomic uint64_t pending_last, pending_count;
     /* counts changes of the loops that have subscribers of a filter */
     _Atomic uint64_t local_subs_version;
-    /* by hash: persistent sessions that are connected to this node */
-    _Atomic uint16_t connected_sessions[BROKER_CONNECTED_SLOTS];
     /* by hash of conn_id: connections that do not keep up with their messages */
     _Atomic uint8_t stalled[BROKER_STALLED_SLOTS];
     _Atomic uint64_t backlogged_loops; /* one bit each (backpressure.c) */

@@ -28,9 +28,6 @@ static void job_end(struct broker_job *job, enum member_verdict verdict)
     struct broker_member *m = job->member;
     broker_member_wake(m);
     broker_job_finish(job, verdict);
-    /* Without a role, it would get the job again at once. */
-    if (m->machine.role == MEMBER_NO_ROLE && !member_has_stopped(&m->machine))
-        broker_member_retry_later(m);
 }
 
 /* An operator has removed the queue for the dead letters. */
@@ -82,7 +79,7 @@ void broker_job_refused(struct broker_job *job, uint8_t reason)
         broker_job_finish(job, MEMBER_DONE);
         return;
     }
-    if (m->terms.is_single && m->machine.role != MEMBER_NO_ROLE) {
+    if (m->terms.is_single) {
         member_go_back(&m->machine);
         broker_jobs_free(m, MEMBER_WAITING);
     }
@@ -94,7 +91,7 @@ void broker_job_refused(struct broker_job *job, uint8_t reason)
 void broker_job_blame_first(struct broker_member *m)
 {
     struct broker_job *first = broker_job_first(m, MEMBER_IN_FLIGHT);
-    if (first && broker_member_has_verdicts(m) && !broker_member_is_connector(m))
+    if (first && !broker_member_is_connector(m))
         job_fail(first, "the reader left without an acknowledgement");
 }
 

@@ -93,12 +93,6 @@ static inline bool broker_member_is_connector(const struct broker_member *m)
     return str_has_prefix(broker_member_queue_name(m), STR(DEFINITION_CONNECTOR_QUEUE));
 }
 
-/* Before data format 4, a job can only be done. */
-static inline bool broker_member_has_verdicts(const struct broker_member *m)
-{
-    return m->is_named || m->machine.role != MEMBER_NO_ROLE;
-}
-
 static inline struct stores_session broker_member_ref(const struct broker_member *m)
 {
     return (struct stores_session){m->conn->tenant->name.view, str_view(m->name, m->name_len),

@@ -318,13 +318,6 @@ static void send_join(struct broker_member *m, const struct member_command *comm
     struct broker_conn *c = m->conn;
     if (net_timer_is_set(&m->return_timer) || !broker_terms_prepare(m))
         return;
-    if (!stores_can(c->loop->stores,
-                    FORMAT_CAN_GROUP_QUEUES)) { /* publishers choose a member themselves */
-        m->options.member_max = 0;
-        broker_member_retry_later(m);
-        broker_member_end_waits(m);
-        return;
-    }
     command_begin(m, command);
     struct stores_join join = {.tenant = c->tenant->name.view,
                                .group = str_view(m->name, m->name_len),
@@ -406,7 +399,7 @@ static void send_requests(struct broker_member *m)
     }
 }
 
-/* In the old data format, the messages of a group went to the inboxes of its members. They are older
+/* In data format 1, the messages of a group went to the inboxes of its members. They are older
  * than those in its queue. */
 static bool may_have_older_messages(const struct broker_conn *c)
 {

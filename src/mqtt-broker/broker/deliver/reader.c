@@ -102,7 +102,7 @@ static bool leave_to_others(struct broker_member *m, struct broker_job *job,
     m->has_declined = true;
     label_set(job);
     if (m->terms.is_single) {
-        if (m->machine.role != MEMBER_NO_ROLE && !broker_member_is_connector(m))
+        if (!broker_member_is_connector(m))
             broker_job_finish(job, MEMBER_FAILED);
         broker_member_kick(m, obstacle->cause, obstacle->reason, obstacle->why);
         return false;
@@ -117,7 +117,7 @@ static bool leave_to_others(struct broker_member *m, struct broker_job *job,
  * right to its whole queue stops instead. */
 static bool deny(struct broker_member *m, struct broker_job *job)
 {
-    if (!broker_member_has_verdicts(m) || (!m->terms.is_single && !broker_terms_allow(m))) {
+    if (!m->terms.is_single && !broker_terms_allow(m)) {
         broker_report_topic(m->conn, EVENT_SUB_ACTION_DISALLOW, broker_member_filter(m), "");
         broker_member_stop(m, /*needs_successor=*/m->is_named);
         return false;
@@ -218,7 +218,7 @@ bool broker_reader_begin(struct broker_member *m, struct broker_job *job)
     uint8_t qos = msg->qos < m->options.qos ? msg->qos : m->options.qos;
     if (msg->qos == 0 && drop_if_overtaken(m, job))
         return true;
-    if (!broker_member_fits(m, msg, qos) && msg->qos > 0 && broker_member_has_verdicts(m) &&
+    if (!broker_member_fits(m, msg, qos) && msg->qos > 0 &&
         !codec_msg_is_expired(msg, broker_loop_time_ms(m->conn->loop)))
         return leave_to_others(m, job, &oversized);
     if (qos != 1 && broker_member_await_output(m))

@@ -367,8 +367,7 @@ static bool may_have_been_passed(const struct broker_conn *c, const struct store
 /* The jobs of a shared subscription are for one member. QoS 2 brings them through its inbox. */
 static bool may_be_job(const struct broker_conn *c, const struct stores_delivery *d)
 {
-    return c->deliver.members != NULL &&
-           (d->qos == 2 || !stores_can(c->loop->stores, FORMAT_CAN_GROUP_QUEUES));
+    return c->deliver.members != NULL && d->qos == 2;
 }
 
 void broker_recheck_note_stored(struct broker_conn *c, const struct stores_delivery *d,

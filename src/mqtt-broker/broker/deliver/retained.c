@@ -200,12 +200,6 @@ static int64_t match_limit(const struct broker_conn *c)
     return max ? max : INT64_MAX;
 }
 
-static bool can_store_position(const struct broker_conn *c)
-{
-    return session_is_persistent(c->session) &&
-           stores_can(c->loop->stores, FORMAT_CAN_STORED_REPLAYS);
-}
-
 /* Owns filter, and replaces an earlier replay of it. */
 static struct broker_retained *retained_new(struct broker_conn *c, struct str_owned filter,
                                             const struct broker_retained_sub *sub)
@@ -602,7 +596,7 @@ static void start_first_pages(struct broker_conn *c)
 void broker_retained_prepare_sub(const struct broker_conn *c, const struct broker_retained_sub *sub,
                                  struct buf *position, struct stores_sub *out)
 {
-    if (can_store_position(c))
+    if (session_is_persistent(c->session))
         position_put(position, sub, match_limit(c), STR(""));
     out->replay_position = buf_str(position);
 }
@@ -612,7 +606,7 @@ void broker_retained_begin(struct broker_conn *c, struct str_owned filter,
 {
     struct broker_retained *r = retained_new(c, filter, sub);
     r->messages_left = match_limit(c);
-    r->is_stored = can_store_position(c);
+    r->is_stored = session_is_persistent(c->session);
     r->is_first = true;
     broker_count(c->loop, c->tenant, METRIC_RETAIN_MATCH, 1);
     c->deliver.retained_first_pages++;

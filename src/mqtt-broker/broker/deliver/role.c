@@ -36,8 +36,7 @@ void broker_role_check_group(struct broker_member *m)
 void broker_role_update(struct broker_member *m)
 {
     bool is_right = m->options.qos > 0 ? m->machine.role == MEMBER_ACKNOWLEDGING : has_qos0_role(m);
-    enum format_feature roles = m->is_named ? FORMAT_CAN_NAMED_ROLES : FORMAT_CAN_GROUP_ROLES;
-    if (is_right || !stores_can(m->conn->loop->stores, roles))
+    if (is_right)
         return;
     member_set_role(&m->machine, m->options.qos > 0 ? MEMBER_ACKNOWLEDGING : MEMBER_VIEWER);
     broker_role_check_group(m);

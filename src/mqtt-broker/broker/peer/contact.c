@@ -157,7 +157,7 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
     buf_deinit(&answer);
 }
 
-/* A node of an older version does not have the service. It counts as one without arrivals. */
+/* A node that starts does not have the service yet. It counts as one without arrivals. */
 static void on_answer(void *arg, int outcome, struct str answer)
 {
     struct source *s = arg;

@@ -236,13 +236,12 @@ static struct cluster_call call_of(const struct broker_loop *l, const struct uui
                                  .may_relay = true};
 }
 
-/* An empty batch is sent only for its reply. Older versions do not check the number of a cast. */
+/* An empty batch is sent only for its reply. */
 static bool needs_reply(const struct broker_forward *f, const struct broker_peer_batch *b)
 {
     if (b->awaited_count > 0 || b->message_count == 0 || f->state == FORWARD_PROBING)
         return true;
-    return f->cast_bytes + b->bytes.n >= CONFIRM_BYTES ||
-           !stores_can(f->loop->stores, FORMAT_CAN_NUMBERED_CASTS);
+    return f->cast_bytes + b->bytes.n >= CONFIRM_BYTES;
 }
 
 static void on_reply(void *arg, int outcome, struct str reply);

@@ -22,7 +22,7 @@
 #include "cluster/cluster.h"
 #include "cluster/link.h"
 
-/* The header is a record as well. Older versions find no tenant of this name and ignore it. */
+/* The header is a record as well. No tenant can have this name. */
 #define HEADER_TENANT STR("\1head")
 #define HEADER_PAYLOAD 24
 #define MISSED_PAYLOAD 8
@@ -175,8 +175,8 @@ static enum verdict batch_accept(struct broker_loop *l, const struct uuid *node,
 {
     struct broker_peer_header h;
     if (!header_parse(batch, &h))
-        return DELIVER;
-    if (h.to_epoch != 0 && h.to_epoch < l->broker->conf.epoch)
+        return SKIP; /* damaged, so a repetition would not help */
+    if (h.to_epoch < l->broker->conf.epoch)
         return SKIP;
     struct sender *s = sender_ensure(l, node, &h);
     if (h.number <= s->last_number)
@@ -201,17 +201,6 @@ static bool deliver_records(struct broker_loop *l, struct codec_cursor *c, bool 
             return false;
     }
     return true;
-}
-
-static void drop_records(struct broker_loop *l, struct codec_cursor *c)
-{
-    struct broker_peer_record r;
-    struct codec_msg msg;
-    while (codec_cursor_left(c) > 0 && broker_peer_record_next(c, &r, &msg)) {
-        struct broker_tenant *tenant = broker_tenant_find(l->broker, r.tenant);
-        if (tenant)
-            broker_count(l, tenant, METRIC_DROP_OVERFLOW, 1);
-    }
 }
 
 /* Returns false if the request is no question about room. */
@@ -246,16 +235,6 @@ static void on_batch(void *arg, struct cluster_request *rq, const struct cluster
     bool has_will = false;
     if (rq && serve_question(l, rq, payload))
         return;
-
-    /* Older versions send QoS 0 once, without a number. */
-    struct broker_peer_header header;
-    if (!rq && !header_parse(payload, &header)) {
-        if (broker_loop_link_is_full(l))
-            drop_records(l, &c);
-        else
-            (void)deliver_records(l, &c, &has_will);
-        return;
-    }
 
     enum verdict v =
         broker_loop_link_is_full(l) ? RETRY_LATER : batch_accept(l, &from->peer, payload);

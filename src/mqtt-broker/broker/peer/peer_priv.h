@@ -12,13 +12,11 @@ void broker_peer_start(struct broker_loop *l);
 void broker_peer_deinit(struct broker_loop *l);
 
 /* The tenant name of a record that reports: this process has missed messages. The payload is the age
- * of the last such message (64 bit, microseconds), and qos is an enum broker_missed. Older versions
- * find no tenant of this name and ignore the record, or ignore its qos. */
+ * of the last such message (64 bit, microseconds), and qos is an enum broker_missed. */
 #define BROKER_PEER_MISSED STR("\1missed")
 
 /* The tenant name of a record that comes alone and asks whether the subscribers of its topic have
- * room. The payload is the real tenant, and flags is 1 in a repeated question. Older versions ignore
- * it too. */
+ * room. The payload is the real tenant, and flags is 1 in a repeated question. */
 #define BROKER_PEER_ROOM STR("\1room")
 
 /* The reply to a batch from a node that has a subscriber with a backlog. Other replies are empty. */
@@ -30,7 +28,7 @@ void broker_peer_deinit(struct broker_loop *l);
 /* The header of a batch. Its length does not depend on its values. */
 struct broker_peer_header {
     uint64_t epoch;    /* of the sending process */
-    uint64_t to_epoch; /* of the process that the batch is for; 0: an older version sent it */
+    uint64_t to_epoch; /* of the process that the batch is for */
     uint32_t loop;
     uint64_t number; /* of the batch, from 1 */
     /* the sender's first batch without an answer; earlier batches will not be repeated */

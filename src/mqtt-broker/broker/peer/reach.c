@@ -5,7 +5,7 @@
  * the process itself, and some witnesses that ask it in turn.
  *
  * A question is the UUID of a node. The answer is one byte: 1 if that node has answered, or is the
- * one that was asked. A node of an older version refuses the question, which shows that it runs.
+ * one that was asked.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/peer/reach_priv.h"

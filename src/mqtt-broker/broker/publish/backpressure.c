@@ -104,7 +104,6 @@ static void on_answers(struct broker_poll *p)
         broker_conn_resume_reading(c);
 }
 
-/* An older version answers with no bytes, and makes no publisher wait. */
 static void on_node_answer(void *arg, int outcome, struct str reply)
 {
     enum broker_room room = outcome ? BROKER_ROOM_FOR_ONE : BROKER_ROOM_PLENTY;

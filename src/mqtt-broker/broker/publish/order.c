@@ -35,7 +35,6 @@ struct broker_publish_queues *broker_order_queues_ensure(struct broker_conn *c)
         c->publish.queues = mem_new(sizeof(*c->publish.queues));
         list_init(&c->publish.queues->receiving);
         list_init(&c->publish.queues->ordered);
-        list_init(&c->publish.queues->assigning);
         list_init(&c->publish.queues->room_waits);
     }
     return c->publish.queues;

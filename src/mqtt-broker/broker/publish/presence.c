@@ -10,7 +10,7 @@
 
 bool broker_presence_is_on(const struct broker_conn *c)
 {
-    return c->settings->value.presence_enabled && stores_can(c->loop->stores, FORMAT_CAN_PRESENCE);
+    return c->settings->value.presence_enabled;
 }
 
 void broker_presence_put(const struct broker_conn *c, const struct session_attach *a,

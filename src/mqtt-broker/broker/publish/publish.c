@@ -352,45 +352,19 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
     return false;
 }
 
-/* Stores the message for persistent sessions with one insert, and for shared subscriptions with
- * another. */
+/* Stores the message for persistent sessions, and for shared subscriptions with another insert. */
 static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_targets *t)
 {
-    struct arena *a = net_loop_arena(p->loop->net);
-    size_t count = 0, queue_count = 0, max = t->inbox_count + t->group_count;
-    const struct dist_receiver **in = arena_alloc(a, max * sizeof(struct dist_receiver *));
-    struct stores_receiver *queues = NULL;
     p->audience = t->audience;
-    for (size_t i = 0; i < t->inbox_count; i++)
-        in[count++] = t->inbox[i];
-
-    bool has_served_groups = t->group_count == 0 || broker_publishing_send_to_many_groups(p, t);
-    size_t group_count = has_served_groups ? 0 : broker_publishing_admit_groups(p, t);
-    for (size_t i = 0; i < group_count; i++) {
-        if (broker_publishing_is_for_queue(p, &t->group[i])) {
-            queues = queues ? queues : arena_alloc(a, t->group_count * sizeof(*queues));
-            queues[queue_count++] = broker_share_queue(a, &t->group[i], p->msg);
-            continue;
-        }
-        const struct dist_receiver *r = broker_publishing_send_to_group(p, &t->group[i]);
-        if (r)
-            in[count++] = r;
-    }
-
-    /* A guest may also be the chosen member of a group, and its copies must be in one insert. */
-    bool may_separate = count == t->inbox_count && p->msg->payload.n <= GUEST_COPY_BYTES_MAX;
-    size_t guest_count = may_separate ? t->guest_count : 0;
+    size_t guest_count = p->msg->payload.n <= GUEST_COPY_BYTES_MAX ? t->guest_count : 0;
     if (guest_count > 0) {
-        broker_publishing_store(p, in, guest_count, guest_count);
+        broker_publishing_store(p, t->inbox, guest_count);
         p->audience = t->fleet_audience;
     }
-    if (count > guest_count)
-        broker_publishing_store(p, in + guest_count, count - guest_count,
-                                t->inbox_count - guest_count);
-
-    p->receiver_count += queue_count;
-    if (queue_count)
-        broker_publishing_insert(p, queues, queue_count);
+    if (t->inbox_count > guest_count)
+        broker_publishing_store(p, t->inbox + guest_count, t->inbox_count - guest_count);
+    if (t->group_count > 0)
+        broker_publishing_send_to_groups(p, t);
 }
 
 /* Sends the message to other loops of this node. It is copied once per loop, not per subscriber. */
@@ -739,7 +713,7 @@ void broker_publish_stored(struct broker_loop *l, struct broker_tenant *tenant,
     memcpy(&msg, stored, sizeof(msg));
     msg.qos = 0;
     /* A later message may pass this one, so each subscriber's node compares it with the store. */
-    msg.is_outdated = stores_can(l->stores, FORMAT_CAN_LATE_WILLS);
+    msg.is_outdated = true;
 
     struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = &msg};
     uint8_t reason;

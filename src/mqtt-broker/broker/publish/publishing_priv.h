@@ -133,17 +133,10 @@ const struct broker_targets *broker_publishing_targets(const struct broker_publi
 /* Sends the message to all targets. */
 void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_targets *t);
 
-/* Stores the message in the inboxes of `in` as one delivery. The first `ordinary_count` entries are
- * ordinary subscriptions and the rest are shared ones. A session gets the message once for all its
- * ordinary subscriptions, and once for each shared one. */
+/* Stores the message in the inboxes of `in` as one delivery. A session gets it once for all its
+ * subscriptions. */
 void broker_publishing_store(struct broker_publishing *p, const struct dist_receiver *const *in,
-                             size_t count, size_t ordinary_count);
-
-/* The receivers that the limits of the tenant allow, in the arena of the loop. */
-struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishing *p,
-                                                          const struct dist_receiver *const *in,
-                                                          size_t count, size_t ordinary_count,
-                                                          size_t *out_count) must_use;
+                             size_t count);
 
 /* Stores the message for receivers that the limits have admitted. */
 void broker_publishing_insert(struct broker_publishing *p, const struct stores_receiver *r,
@@ -177,23 +170,9 @@ bool broker_publishing_is_no_local(const struct codec_msg *msg, const struct dis
 
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p); /* for inserts */
 
-/* Ends a delivery to inboxes. */
-void broker_publishing_inserted(struct broker_waiting *w, const struct stores_inserted *r);
-
 /* Sends the message to another node, as a delivery if it must arrive. Returns false if it was not sent. */
 bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
                                     const struct broker_loop_link_send *send);
 
-/* Returns the number of shared subscriptions that get the message within MaxGroupFanout (group.c). */
-size_t broker_publishing_admit_groups(struct broker_publishing *p, const struct broker_targets *t);
-/* Sends a will or an exchange of QoS 2 to all its shared subscriptions, if these are many (group.c).
- * Returns false if the caller has to serve each of them. */
-bool broker_publishing_send_to_many_groups(struct broker_publishing *p,
-                                           const struct broker_targets *t);
-/* Tells whether the message goes straight into the queue of a shared subscription (group.c). */
-bool broker_publishing_is_for_queue(const struct broker_publishing *p,
-                                    const struct broker_target_group *g);
-/* Sends the message to one member of a shared subscription (group.c). Returns the member if the
- * caller has to store the message for it, else NULL. */
-const struct dist_receiver *broker_publishing_send_to_group(struct broker_publishing *p,
-                                                            const struct broker_target_group *g);
+/* Sends the message to the shared subscriptions among the targets (group.c). */
+void broker_publishing_send_to_groups(struct broker_publishing *p, const struct broker_targets *t);

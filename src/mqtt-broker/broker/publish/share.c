@@ -10,30 +10,11 @@
 #include "broker/peer/forward_priv.h"
 #include "stores/group.h"
 
-#define OFFLINE_USEC (2 * USEC_SEC) /* For this time a member that was not connected is skipped. */
-
 static bool is_stalled(const struct broker_loop *l, const struct dist_receiver *r)
 {
     return r->kind == DIST_KIND_MEMBER &&
            atomic_load_explicit(&r->node->is_local, memory_order_relaxed) &&
            broker_deliver_is_stalled(l->broker, broker_share_conn_id(r));
-}
-
-static _Atomic uint16_t *connected_slot(struct broker *b, struct str client, uint64_t incarnation)
-{
-    return &b->connected_sessions[hash_str(client, incarnation) % BROKER_CONNECTED_SLOTS];
-}
-
-void broker_share_set_connected(struct broker *b, struct str client, uint64_t incarnation,
-                                bool is_connected)
-{
-    atomic_fetch_add_explicit(connected_slot(b, client, incarnation), is_connected ? 1 : UINT16_MAX,
-                              memory_order_relaxed);
-}
-
-uint64_t broker_share_member_id(const struct dist_receiver *r)
-{
-    return hash_bytes(r->client, r->client_len, r->session) | 1;
 }
 
 bool broker_share_has_queue(const struct broker_loop *l, const struct broker_target_group *g,
@@ -43,8 +24,7 @@ bool broker_share_has_queue(const struct broker_loop *l, const struct broker_tar
      * a quorum, they rather reach another member than none. */
     bool needs_order =
         msg->qos == 0 && g->group->share == DIST_SHARE_ORDERED && !broker_contact_lacks_quorum(l);
-    return (g->has_persistent || (g->has_acknowledging && (msg->qos > 0 || needs_order))) &&
-           stores_can(l->stores, FORMAT_CAN_GROUP_QUEUES);
+    return g->has_persistent || (g->has_acknowledging && (msg->qos > 0 || needs_order));
 }
 
 struct stores_receiver broker_share_queue(struct arena *a, const struct broker_target_group *g,
@@ -63,36 +43,6 @@ struct stores_receiver broker_share_queue(struct arena *a, const struct broker_t
     return (struct stores_receiver){.client = str_view(name, n),
                                     .qos = msg->qos,
                                     .options = is_ordered ? broker_member_lane_of(msg) : 0};
-}
-
-void broker_share_mark_offline(struct broker_loop *l, uint64_t member)
-{
-    struct broker_offline_member *a =
-        &l->publish.offline_members[member % BROKER_OFFLINE_MEMBER_SLOTS];
-    a->member = member;
-    a->until = usec_add(broker_loop_now(l), OFFLINE_USEC);
-}
-
-/* Tells whether a persistent member is known not to be connected. In a cluster it may be connected
- * to another node, so that only a recent answer of its inbox counts. */
-static bool is_offline(const struct broker_loop *l, const struct dist_receiver *r)
-{
-    if (r->kind != DIST_KIND_INBOX ||
-        atomic_load_explicit(
-            connected_slot(l->broker, str_view(r->client, r->client_len), r->session),
-            memory_order_relaxed) != 0)
-        return false;
-    uint64_t member = broker_share_member_id(r);
-    const struct broker_offline_member *a =
-        &l->publish.offline_members[member % BROKER_OFFLINE_MEMBER_SLOTS];
-    return !l->broker->conf.cluster_view || (a->member == member && broker_loop_now(l) < a->until);
-}
-
-bool broker_share_needs_online_check(const struct broker_loop *l, const struct dist_group *g,
-                                     const struct dist_receiver *r)
-{
-    return l->broker->conf.cluster_view && g->share == DIST_SHARE_UNORDERED &&
-           dist_group_size(g) > 1 && r->kind == DIST_KIND_INBOX && !is_offline(l, r);
 }
 
 /* The message has no receiver, although there are members on nodes that are taken for dead. These
@@ -125,28 +75,6 @@ static const struct dist_receiver *pick_by_key(const struct dist_group *g, uint6
     return best;
 }
 
-bool broker_share_was_asked(const struct broker_asked_members *a, const struct dist_receiver *r)
-{
-    uint64_t member = broker_share_member_id(r);
-    uint32_t i = 0;
-    while (i < a->count && a->member[i] != member)
-        i++;
-    return i < a->count;
-}
-
-/* Tells whether the inbox of the member has already said, for this message, that it is not
- * connected. */
-static bool is_reported_offline(const struct broker_asked_members *a, const struct dist_receiver *r)
-{
-    return a && r->kind == DIST_KIND_INBOX && broker_share_was_asked(a, r);
-}
-
-static bool can_take_message(const struct broker_loop *l, const struct broker_asked_members *asked,
-                             const struct dist_receiver *r)
-{
-    return !is_stalled(l, r) && !is_offline(l, r) && !is_reported_offline(asked, r);
-}
-
 /* Returns the members from the one whose turn it is. A vacant place passes its turn on, or the member
  * after it would get two. */
 static struct dist_member_cursor next_turn(struct broker_loop *l,
@@ -165,36 +93,32 @@ static struct dist_member_cursor next_turn(struct broker_loop *l,
 
 /* Members take turns. The first living one is used if none is able to take the message now. */
 static const struct dist_receiver *pick_round_robin(struct broker_loop *l,
-                                                    struct dist_member_cursor members,
-                                                    const struct broker_asked_members *asked)
+                                                    struct dist_member_cursor members)
 {
     const struct dist_receiver *fallback = NULL;
     for (const struct dist_receiver *r; (r = dist_member_next(&members)) != NULL;) {
         if (!dist_receiver_is_live(r))
             continue;
-        if (can_take_message(l, asked, r))
+        if (!is_stalled(l, r))
             return r;
         fallback = fallback ? fallback : r;
     }
     return fallback;
 }
 
-static const struct dist_receiver *pick_living(struct broker_loop *l,
-                                               const struct broker_target_group *g,
-                                               const struct codec_msg *msg,
-                                               const struct broker_asked_members *asked)
+static const struct dist_receiver *
+pick_living(struct broker_loop *l, const struct broker_target_group *g, const struct codec_msg *msg)
 {
     if (g->group->share == DIST_SHARE_ORDERED)
         return pick_by_key(g->group, hash_str(msg->publisher, 0));
-    return pick_round_robin(l, next_turn(l, g), asked);
+    return pick_round_robin(l, next_turn(l, g));
 }
 
 const struct dist_receiver *broker_share_pick(struct broker_loop *l,
                                               const struct broker_target_group *g,
-                                              const struct codec_msg *msg,
-                                              const struct broker_asked_members *asked)
+                                              const struct codec_msg *msg)
 {
-    const struct dist_receiver *r = pick_living(l, g, msg, asked);
+    const struct dist_receiver *r = pick_living(l, g, msg);
     if (likely(r) || msg->qos == 0)
         return r;
 

@@ -13,13 +13,6 @@
 
 #define BROKER_SHARE_TURN_SLOTS 1024 /* Groups that share a slot choose at random. */
 #define BROKER_AUDIENCE_SLOTS 128    /* A topic without a slot counts as one without receivers. */
-#define BROKER_OFFLINE_MEMBER_SLOTS 256 /* When a slot is overwritten, the inbox is asked again. */
-
-/* A persistent member of a shared subscription whose inbox said that it is not connected. */
-struct broker_offline_member {
-    uint64_t member;
-    usec_t until;
-};
 
 struct broker_top_state {
     struct {
@@ -28,9 +21,9 @@ struct broker_top_state {
 };
 
 /* The publishes of a client that wait, in their order: until a packet identifier is stored (publish.c),
- * until they can be matched (order.c), until a member of a shared subscription is assigned (group.c). */
+ * and until they can be matched (order.c). */
 struct broker_publish_queues {
-    struct list receiving, ordered, assigning;
+    struct list receiving, ordered;
     struct list room_waits;   /* of those in `receiving`, at full queues (room.c) */
     uint32_t receiving_count; /* with a publish that has left the list, but holds it up */
     bool is_held_up;
@@ -123,5 +116,4 @@ struct broker_publish_loop {
         uint64_t group_id;
         uint32_t next;
     } share_turns[BROKER_SHARE_TURN_SLOTS];
-    struct broker_offline_member offline_members[BROKER_OFFLINE_MEMBER_SLOTS];
 };

@@ -105,8 +105,7 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
 
 static bool stores_copies(const struct broker_publishing *p)
 {
-    return unlikely(p->tenant->loop[p->loop->index].settings->value.copy_per_subscription) &&
-           stores_can(p->loop->stores, FORMAT_CAN_SUBSCRIPTION_COPIES);
+    return unlikely(p->tenant->loop[p->loop->index].settings->value.copy_per_subscription);
 }
 
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
@@ -120,8 +119,9 @@ struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
 }
 
 /* Ends a delivery to inboxes with the result of stores_insert. */
-void broker_publishing_inserted(struct broker_waiting *w, const struct stores_inserted *r)
+static void insert_done(void *arg, const struct stores_inserted *r)
 {
+    struct broker_waiting *w = arg;
     if (r->outcome == OUTCOME_OK) {
         report_overflow(w->loop, w->tenant, r, str_view(w->topic, w->topic_len));
         w->dropped += r->dropped;
@@ -142,11 +142,6 @@ void broker_publishing_inserted(struct broker_waiting *w, const struct stores_in
     broker_delivery_end(w, result);
 }
 
-static void insert_done(void *arg, const struct stores_inserted *r)
-{
-    broker_publishing_inserted(arg, r);
-}
-
 bool broker_publishing_is_no_local(const struct codec_msg *msg, const struct dist_receiver *r)
 {
     return (r->options & DIST_OPTION_NO_LOCAL) && msg->publisher.n > 0 &&
@@ -154,11 +149,10 @@ bool broker_publishing_is_no_local(const struct codec_msg *msg, const struct dis
 }
 
 /* Merges adjacent subscriptions of one session into one receiver with the highest QoS and all
- * subscription identifiers. Entries from `ordinary_count` on are shared subscriptions, each with a
- * receiver of its own. With CopyPerSubscription, only the filters of a named queue are merged. */
+ * subscription identifiers. With CopyPerSubscription, only the filters of a named queue are merged. */
 static size_t receivers_make(const struct broker_publishing *p,
                              const struct dist_receiver *const *in, size_t count,
-                             size_t ordinary_count, struct stores_receiver *out)
+                             struct stores_receiver *out)
 {
     const struct codec_msg *msg = p->msg;
     bool has_copies = stores_copies(p);
@@ -176,7 +170,7 @@ static size_t receivers_make(const struct broker_publishing *p,
             continue;
 
         bool is_copy = has_copies && !str_has_prefix(client, STR(STORES_GROUP_PREFIX));
-        bool may_merge = n > 0 && i < ordinary_count && !is_copy;
+        bool may_merge = n > 0 && !is_copy;
         struct stores_receiver *receiver = may_merge ? &out[n - 1] : NULL;
         if (!receiver || receiver->incarnation != r->session || !str_eq(receiver->client, client)) {
             receiver = &out[n++];
@@ -216,14 +210,13 @@ static size_t put_named_first(struct stores_receiver *r, size_t count)
 
 /* Merges the subscriptions into receivers, and cuts the sessions at MaxPersistentFanout and
  * MaxPersistentFanoutBytes. */
-struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishing *p,
-                                                          const struct dist_receiver *const *in,
-                                                          size_t count, size_t ordinary_count,
-                                                          size_t *out_count)
+static struct stores_receiver *admit_receivers(struct broker_publishing *p,
+                                               const struct dist_receiver *const *in, size_t count,
+                                               size_t *out_count)
 {
     struct arena *a = net_loop_arena(p->loop->net);
     struct stores_receiver *r = arena_alloc(a, count * sizeof(*r));
-    size_t all = receivers_make(p, in, count, ordinary_count, r);
+    size_t all = receivers_make(p, in, count, r);
     size_t named = put_named_first(r, all), admitted = all - named;
     const struct session_settings *s = &p->tenant->loop[p->loop->index].settings->value;
     uint64_t len = p->msg->topic.n + p->msg->payload.n;
@@ -285,11 +278,10 @@ static void store_forged(struct broker_publishing *p, struct stores_receiver *r,
 }
 
 void broker_publishing_store(struct broker_publishing *p, const struct dist_receiver *const *in,
-                             size_t count, size_t ordinary_count)
+                             size_t count)
 {
     size_t admitted;
-    struct stores_receiver *r =
-        broker_publishing_admit_receivers(p, in, count, ordinary_count, &admitted);
+    struct stores_receiver *r = admit_receivers(p, in, count, &admitted);
     if (unlikely(broker_reserved_are_forged(p->msg)))
         store_forged(p, r, admitted);
     else

@@ -42,7 +42,7 @@ static char receiver_of(struct broker_target_group g, unsigned i)
     char publisher[16];
     struct codec_msg m = {.qos = 1};
     m.publisher = str_view(publisher, (size_t)snprintf(publisher, sizeof publisher, "p%u", i));
-    return broker_share_pick(&loop, &g, &m, NULL)->client[1];
+    return broker_share_pick(&loop, &g, &m)->client[1];
 }
 
 START_TEST(shared_members_take_turns)
