@@ -5,6 +5,7 @@
  *   NODE           node id, cluster name and epoch, with a checksum; always replaced as a whole
  *   LOCK           locked while a process has the directory open
  *   RESERVE        space that a node needs to start on a full disk
+ *   HOLD_FORMAT    empty; the operator holds the data format, and may create it while any version runs
  *   LAST_BACKUP    empty; its time is that of the last backup of a node without a cluster
  *   TIMED_BACKUP   the schedule and last result of its timed backups
  *   STARTS         the times of the last starts, for the alarm about a node that keeps restarting
@@ -18,8 +19,7 @@
 #include "base/uuid.h"
 #include "engine/fs.h"
 
-/* A new directory has the first format, so that its node can join a cluster of older versions and
- * be replaced by one. */
+/* A new directory has the first format until its node has made sure that its cluster is not too old. */
 #define ENGINE_DIR_FORMAT_FIRST 1u
 #define ENGINE_DIR_FORMAT 7u
 
@@ -61,7 +61,12 @@ must_use int engine_dir_read_node_id(struct engine_fs fs, const char *path, stru
 
 /* Checks whether engine_dir_open would accept the directory. Takes no lock and changes nothing, so
  * it also works while a process uses the directory. */
-must_use int engine_dir_check(const struct engine_dir_conf *conf, struct buf *out_why);
+struct engine_dir_found {
+    unsigned format; /* 0: the directory is empty */
+    struct uuid node;
+};
+must_use int engine_dir_check(const struct engine_dir_conf *conf, struct engine_dir_found *out,
+                              struct buf *out_why);
 
 /* Creates or enlarges RESERVE as far as space allows.  Call it regularly once the stores are open,
  * on any thread, so that the node can start on a full disk more than once. */
@@ -77,6 +82,10 @@ unsigned engine_dir_format(const struct engine_dir *d);
 
 /* Records a later format durably. May be called on any thread. Returns 0 or -errno. */
 must_use int engine_dir_format_raise(struct engine_dir *d, unsigned format);
+
+/* The file HOLD_FORMAT. It is changed durably. Returns 0 or -errno. */
+bool engine_dir_has_hold(const struct engine_dir *d);
+must_use int engine_dir_set_hold(const struct engine_dir *d, bool is_held);
 
 /* The format of the oldest version that has used the directory, or has written its data; at least
  * FORMAT_UNMARKED. */

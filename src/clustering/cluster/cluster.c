@@ -11,6 +11,7 @@
 #include "base/mem.h"
 #include "base/version.h"
 #include "cluster/cluster_priv.h"
+#include "cluster/survey.h"
 #include "net/random.h"
 
 /* Without seeds, a node waits this long for other members before it counts as joined. */
@@ -30,13 +31,19 @@ static void set_joined(struct cluster *c)
 /* For this effect, e->epoch holds the versions of the member: min << 16 | max. */
 static void log_version_mismatch(struct cluster *c, const struct gossip_effect *e)
 {
-    char what[160];
+    char what[200];
     const struct gossip_member *self = gossip_self(c->gossip);
-    (void)snprintf(
-        what, sizeof what,
-        "is rejected as a member: it supports protocol versions %u to %u, this node %u to %u",
-        (unsigned)(e->epoch >> 16), (unsigned)(e->epoch & 0xFFFF), (unsigned)self->version_min,
-        (unsigned)self->version_max);
+    unsigned min = (unsigned)(e->epoch >> 16), max = (unsigned)(e->epoch & 0xFFFF);
+    if (min < format_protocol(FORMAT_PREVIOUS))
+        str_copy(
+            what, sizeof what,
+            STR("is rejected as a member: its data format is before 6. " CLUSTER_OLDER_ADVICE));
+    else
+        (void)snprintf(
+            what, sizeof what,
+            "is rejected as a member: it supports protocol versions %u to %u, this node %u to %u",
+            min, max, (unsigned)self->version_min, (unsigned)self->version_max);
+    cluster_seeds_result_set(c, &e->addr, what);
     cluster_log_member(c, e, LOG_LEVEL_WARN, "cluster.member.skew", what);
 }
 
@@ -401,12 +408,14 @@ static void start_gossip(struct cluster *c, const struct cluster_host_conf *conf
 {
     struct buf b = {0};
     cluster_meta_put(&b, meta);
+    const uint16_t previous = (uint16_t)format_protocol(FORMAT_PREVIOUS);
     struct gossip_conf gc = {
         .uuid = c->id.uuid,
         .epoch = c->id.epoch,
         .meta = buf_str(&b),
-        .version_min = conf->protocol_min != 0 ? conf->protocol_min : 1,
+        .version_min = conf->protocol_min != 0 ? conf->protocol_min : previous,
         .version_max = CLUSTER_PROTOCOL,
+        .member_version_min = previous,
         .packet_max = 1400 - CLUSTER_CIPHER_OVERHEAD,
     };
     cluster_addr_from_net(&c->addr, &gc.addr);

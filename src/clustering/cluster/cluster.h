@@ -46,7 +46,7 @@ enum cluster_flag {
 #define CLUSTER_ACCUSERS_MAX 4
 #define CLUSTER_HOST_NAME_MAX 64
 
-#define CLUSTER_PROTOCOL 8 /* of this program; base/format.def has what each version knows */
+#define CLUSTER_PROTOCOL 8 /* of this program; see format_protocol */
 
 struct cluster_member {
     struct uuid uuid;
@@ -68,8 +68,8 @@ struct cluster_member {
     uint16_t rpc_port;
     const char *api;       /* "host:port" of the admin API, or "" */
     const char *release;   /* its program version */
-    const char *commit;    /* of that program; "" for older versions */
-    const char *host_name; /* "" for older versions */
+    const char *commit;    /* of that program */
+    const char *host_name; /* may be "" */
     struct str labels;     /* for cluster_label_next */
     uint64_t pid;
 };

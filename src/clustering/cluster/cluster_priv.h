@@ -133,12 +133,20 @@ void cluster_view_on_link_lost(void *cluster_view, const struct uuid *peer);
 
 /* --- seeds.c --- */
 
+struct cluster_seed_name {
+    struct str host;
+    uint16_t port;
+    bool is_srv; /* host is the name of SRV records */
+};
+
+/* text is "host" or "host:port"; with is_domain, it is a domain name without a port. host points into it. */
+struct cluster_seed_name cluster_seed_name_of(const char *text, uint16_t default_port,
+                                              bool is_domain);
+
 struct seed {
     struct cluster *c;
     char *text; /* as configured */
-    struct str host;
-    uint16_t port;
-    bool is_srv;               /* host is the name of SRV records */
+    struct cluster_seed_name name;
     struct net_resolve *query; /* the running DNS query, or NULL */
     struct gossip_addr addr[NET_RESOLVE_COUNT_MAX];
     unsigned addr_count;
@@ -170,6 +178,8 @@ void cluster_seeds_result_set(struct cluster *c, const struct gossip_addr *addr,
 /* --- persist.c: files --- */
 
 void cluster_persist_load(struct cluster *c);
+/* Reads the addresses of the members from before the restart, and returns their number. Free *out. */
+size_t cluster_persist_read_peers(const char *data_path, struct gossip_addr **out);
 void cluster_persist_shared(struct cluster *c); /* after a change of shared rows */
 void cluster_persist_peers(struct cluster *c);  /* after a change of the members */
 void cluster_persist_keyring(struct cluster *c);

@@ -26,7 +26,7 @@ static struct health_out step(struct cluster_health *h, struct health_event *ev)
 
 /* --- probes */
 
-/* Older versions ignore the zeros behind a probe or a report. */
+/* The receiver ignores the zeros behind a probe or a report. */
 static void pad(struct buf *b, size_t size)
 {
     if (b->n >= size)
@@ -151,10 +151,8 @@ static uint32_t flags_of(const struct cluster_health *h)
 {
     const struct health_verdict *v = &h->machine.verdict;
     bool is_sick = health_is_sick(&h->machine);
-    /* The balancers of older versions would give a sick node its leaderships back. */
-    bool has_bad_disk = v->is_disk_failed || v->sickness == HEALTH_DISK_HANGS ||
-                        v->sickness == HEALTH_DISK_SLOW ||
-                        (is_sick && !cluster_all_know(h->conf.view, FORMAT_CAN_SICK_FLAGS));
+    bool has_bad_disk =
+        v->is_disk_failed || v->sickness == HEALTH_DISK_HANGS || v->sickness == HEALTH_DISK_SLOW;
     return (is_sick ? CLUSTER_FLAG_SICK : 0u) | (v->is_chronic ? CLUSTER_FLAG_CHRONIC : 0u) |
            (v->is_unresponsive ? CLUSTER_FLAG_UNRESPONSIVE : 0u) |
            (v->is_unresponsive || v->has_hung ? CLUSTER_FLAG_DEGRADED : 0u) |

@@ -47,7 +47,7 @@ struct cluster_host_conf {
     const char *release;   /* program version */
     const char *host_name; /* may be NULL */
     struct str labels;     /* they have passed cluster_labels_check */
-    uint16_t protocol_min; /* as cluster_protocol_min_raise; 0: all versions */
+    uint16_t protocol_min; /* as cluster_protocol_min_raise; 0: that of the previous release */
     const struct log *log;
     /* Called on loop 0 when the node cannot continue because another process uses its identity.
      * original: not NULL if this node is a copy of the one at that address. */

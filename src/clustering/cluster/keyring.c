@@ -439,16 +439,32 @@ int cluster_keyring_parse(struct str text, struct keyring *k)
 }
 
 /* Reads the stored keyring into *k.  Returns 0 only if the file belongs to the configured keys. */
-static int ring_load(const struct cluster *c, struct keyring *k)
+static int ring_load(const char *data_path, struct keyring *k)
 {
     struct buf b = {0};
-    if (c->data_path == NULL)
+    if (data_path == NULL)
         return -ENOENT;
-    int r = cluster_file_read(c->data_path, FILE_NAME, FILE_MAX, &b);
+    int r = cluster_file_read(data_path, FILE_NAME, FILE_MAX, &b);
     if (r == 0)
         r = cluster_keyring_parse(buf_str(&b), k);
     buf_deinit(&b);
     return r;
+}
+
+bool cluster_keyring_read(const char *data_path, const struct cluster_host_key *key,
+                          size_t key_count, struct keyring *out)
+{
+    *out = (struct keyring){0};
+    origin_format(key, key_count, out->origin);
+    int r = key_count > 0 ? ring_load(data_path, out) : 0;
+    if (r == 0)
+        return true;
+
+    /* duplicate keys are skipped; the ring cannot become full */
+    out->count = 0;
+    for (size_t i = 0; i < key_count; i++)
+        (void)!ring_add(out, key[i].bytes);
+    return r != -EINVAL;
 }
 
 /* Called at the start and after each reload of the configuration.  Only the first call finds the
@@ -463,15 +479,9 @@ void cluster_keyring_init(struct cluster *c, const struct cluster_host_key *key,
     } else if (strcmp(ring.origin, c->keyring.origin) == 0) {
         return; /* the configured keys are unchanged: keep the changes made at run time */
     }
-    int r = key_count > 0 ? ring_load(c, &ring) : 0;
-    if (r == -EINVAL)
+    if (!cluster_keyring_read(c->data_path, key, key_count, &ring))
         log_line(c->log, LOG_LEVEL_ERROR, "cluster.file.damaged",
                  "%s/" FILE_NAME " is damaged: the configured keys are used", c->data_path);
-    if (r != 0)
-        ring.count = 0;
-    /* duplicate keys are skipped; the ring cannot become full */
-    for (size_t i = 0; r != 0 && i < key_count; i++)
-        (void)!ring_add(&ring, key[i].bytes);
     memcpy(c->keyring.key, ring.key, sizeof ring.key);
     c->keyring.count = ring.count;
     memcpy(c->keyring.origin, ring.origin, sizeof ring.origin);

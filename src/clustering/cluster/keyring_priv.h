@@ -18,6 +18,10 @@ struct keyring {
 /* Sets the configured keys.  A keyring in the data directory that was created from the same keys is
  * newer and is used instead. */
 void cluster_keyring_init(struct cluster *c, const struct cluster_host_key *key, size_t key_count);
+/* Finds the keys that cluster_keyring_init would use. False: the file is damaged, so these are the configured
+ * ones. data_path may be NULL. */
+bool cluster_keyring_read(const char *data_path, const struct cluster_host_key *key,
+                          size_t key_count, struct keyring *out);
 void cluster_keyring_deinit(struct cluster *c);
 /* Appends the content of the file "keyring". */
 void cluster_keyring_format(const struct keyring *k, struct buf *out);

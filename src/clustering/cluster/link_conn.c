@@ -507,7 +507,7 @@ static size_t packet_bytes_of(int fd)
     return bytes < PACKET_BYTES_MAX ? (size_t)bytes : PACKET_BYTES_MAX;
 }
 
-/* The preface has only the first two priorities, as older versions reject others. */
+/* The preface has only the first two priorities, as the acceptor rejects others. */
 static uint8_t announced_priority(enum cluster_priority priority)
 {
     bool is_control = priority == CLUSTER_PRIORITY_CONTROL || priority == CLUSTER_PRIORITY_PROBE;

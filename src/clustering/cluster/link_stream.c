@@ -13,7 +13,7 @@
 #include "base/mem.h"
 #include "cluster/link_priv.h"
 
-/* the largest credit that writers of older versions accept in ACCEPT; a CREDIT adds the rest */
+/* the credit in ACCEPT; a CREDIT adds the rest */
 #define CREDIT_FIRST ((size_t)256 << 10)
 #define CREDIT_STEP (CREDIT_FIRST / 4) /* grant credit in steps of this size */
 

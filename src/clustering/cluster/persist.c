@@ -29,6 +29,7 @@
 #define RECEIVED_EVERY (60 * USEC_SEC)
 #define SHARED_FILE_BYTES_MAX ((size_t)64 << 20)
 #define PEERS_MAX 256
+#define PEERS_FILE "peers"
 
 /* --- encoding --- */
 
@@ -190,27 +191,29 @@ static void load_shared_rows(struct cluster *c)
     buf_deinit(&b);
 }
 
-/* Reads the addresses of the members from before the restart.  They serve as additional seeds. */
-static void load_peers(struct cluster *c)
+size_t cluster_persist_read_peers(const char *data_path, struct gossip_addr **out)
 {
     struct buf b = {0};
     struct str line;
-    if (cluster_file_read(c->data_path, c->files.file[FILE_PEERS].name, 1 << 20, &b) == 0) {
+    size_t count = 0;
+    *out = NULL;
+    if (cluster_file_read(data_path, PEERS_FILE, 1 << 20, &b) == 0) {
         struct str text = buf_str(&b);
-        c->seeds.cached = mem_new(PEERS_MAX * sizeof *c->seeds.cached);
-        while (str_next(&text, '\n', &line) && c->seeds.cached_count < PEERS_MAX) {
+        *out = mem_new(PEERS_MAX * sizeof **out);
+        while (str_next(&text, '\n', &line) && count < PEERS_MAX) {
             struct net_address a;
             if (line.n > 0 && net_address_parse(line, &a) == 0)
-                cluster_addr_from_net(&a, &c->seeds.cached[c->seeds.cached_count++]);
+                cluster_addr_from_net(&a, &(*out)[count++]);
         }
     }
     buf_deinit(&b);
+    return count;
 }
 
 void cluster_persist_load(struct cluster *c)
 {
     c->files.file[FILE_SHARED].name = "shared.rows";
-    c->files.file[FILE_PEERS].name = "peers";
+    c->files.file[FILE_PEERS].name = PEERS_FILE;
     c->files.file[FILE_KEYRING].name = "keyring";
     c->files.file[FILE_RECEIVED].name = "heard";
     for (unsigned i = 0; i < countof(c->files.file); i++)
@@ -220,7 +223,7 @@ void cluster_persist_load(struct cluster *c)
         return;
     net_timer_set(c->loop0, &c->files.timer, net_loop_now(c->loop0) + PEERS_EVERY);
     load_replay_counters(c);
-    load_peers(c);
+    c->seeds.cached_count = cluster_persist_read_peers(c->data_path, &c->seeds.cached);
     load_shared_rows(c);
     c->files.file[FILE_SHARED].is_dirty = false;
 }

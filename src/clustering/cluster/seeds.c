@@ -108,11 +108,11 @@ static void seed_resolve(struct cluster *c, struct seed *s)
 {
     if (s->query != NULL)
         return;
-    if (s->is_srv && c->worker != NULL)
-        s->query = net_resolve_srv(c->loop0, c->worker, s->host, NULL, on_seed_resolved, s);
+    if (s->name.is_srv && c->worker != NULL)
+        s->query = net_resolve_srv(c->loop0, c->worker, s->name.host, NULL, on_seed_resolved, s);
     else
-        s->query =
-            net_resolve_host(c->loop0, s->host, s->port, /*timeout_usec=*/0, on_seed_resolved, s);
+        s->query = net_resolve_host(c->loop0, s->name.host, s->name.port, /*timeout_usec=*/0,
+                                    on_seed_resolved, s);
 }
 
 /* Chooses among the addresses of our host name.  Keeps the current address if it is still listed.
@@ -238,20 +238,26 @@ void cluster_seeds_result_set(struct cluster *c, const struct gossip_addr *addr,
                                what);
 }
 
-/* text is "host" or "host:port"; with is_domain, it is a domain name without a port. */
+struct cluster_seed_name cluster_seed_name_of(const char *text, uint16_t default_port,
+                                              bool is_domain)
+{
+    const struct cluster_seed_name whole = {
+        .host = str_of(text),
+        .port = default_port,
+        .is_srv = is_domain && text[0] == '_', /* RFC 2782: _service._proto.name */
+    };
+    struct cluster_seed_name split = whole;
+    if (is_domain || net_address_split(whole.host, &split.host, &split.port) != 0)
+        return whole;
+    return split;
+}
+
 static void seed_add(struct cluster *c, const char *text, uint16_t default_port, bool is_domain)
 {
-    struct seed *s = &c->seeds.seed[c->seeds.count];
+    struct seed *s = &c->seeds.seed[c->seeds.count++];
     s->c = c;
     s->text = mem_dup_text(text);
-    s->host = str_of(s->text);
-    s->port = default_port;
-    s->is_srv = is_domain && text[0] == '_'; /* RFC 2782: _service._proto.name */
-    if (!is_domain && net_address_split(str_of(s->text), &s->host, &s->port) != 0) {
-        s->host = str_of(s->text);
-        s->port = default_port;
-    }
-    c->seeds.count++;
+    s->name = cluster_seed_name_of(s->text, default_port, is_domain);
 }
 
 void cluster_seeds_init(struct cluster *c, const struct cluster_host_conf *conf)

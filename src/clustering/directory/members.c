@@ -176,11 +176,9 @@ bool directory_has_registrar_failed(const struct directory_loop *d)
     return net_loop_now(d->net) < d->registrar_failed_until;
 }
 
-/* A node of an older version does not know the flag, and all must choose the same registrars. */
-static bool has_given_up(const struct directory_loop *d, const struct cluster_member *m)
+static bool has_given_up(const struct cluster_member *m)
 {
-    return (m->flags & CLUSTER_FLAG_UNRESPONSIVE) &&
-           cluster_all_know(directory_cluster_view(d), FORMAT_CAN_SICK_FLAGS);
+    return (m->flags & CLUSTER_FLAG_UNRESPONSIVE) != 0;
 }
 
 bool directory_members_check_flags(struct directory_loop *d)
@@ -188,7 +186,7 @@ bool directory_members_check_flags(struct directory_loop *d)
     const struct cluster_member *m;
     uint64_t hash = 0;
     for (size_t i = 0; (m = cluster_member_at(directory_cluster_view(d), i)) != NULL; i++)
-        if (has_given_up(d, m))
+        if (has_given_up(m))
             hash += hash_bytes(&m->uuid, sizeof m->uuid, m->epoch);
     if (hash == d->unresponsive_hash)
         return false;
@@ -199,7 +197,7 @@ bool directory_members_check_flags(struct directory_loop *d)
 
 static bool can_be_registrar(void *arg, const struct cluster_member *m)
 {
-    return m->loops > 0 && !has_given_up(arg, m) &&
+    return m->loops > 0 && !has_given_up(m) &&
            !is_avoided(arg, AVOIDED_AS_REGISTRAR, &m->uuid, m->epoch);
 }
 
@@ -282,7 +280,7 @@ static void resume_if_no_registrar(struct directory_loop *d)
     const struct cluster_view *s = directory_cluster_view(d);
     const struct cluster_member *m;
     for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++)
-        if (cluster_is_live(s, &m->uuid, m->epoch) && !has_given_up(d, m) &&
+        if (cluster_is_live(s, &m->uuid, m->epoch) && !has_given_up(m) &&
             !is_avoided(d, AVOIDED_AS_REFUSING, &m->uuid, m->epoch))
             return;
     if (directory_has_majority(d))

@@ -313,7 +313,7 @@ static void entry_resolve_waiting(struct directory_loop *d, struct entry *e)
 }
 
 /* Records an owner that another registrar has granted. If the client has two owners, the earlier
- * one is disconnected. Older versions send number 0; then the registered owner stays. */
+ * one is disconnected. */
 static void on_register(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
@@ -335,7 +335,7 @@ static void on_register(struct directory_loop *d, const struct directory_message
     }
     if (is_waiting(e, &m->owner))
         waiting_set(e, NULL);
-    if (m->owner.number == 0 || !is_later(&m->owner, &e->owner)) {
+    if (!is_later(&m->owner, &e->owner)) {
         send_about_entry(d, &m->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
         return;
     }

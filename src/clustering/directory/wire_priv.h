@@ -24,7 +24,7 @@ enum directory_kind {
     DIRECTORY_PROBE, /* asks an avoided process whether it acts as a registrar; if not, it refuses */
 };
 
-/* The confirmation of a message. Older versions send an empty one, and never refuse a PROBE. */
+/* The confirmation of a message. */
 #define DIRECTORY_CONFIRMATION STR("1")
 
 /* bits of `value` in CLAIM and RELEASE */

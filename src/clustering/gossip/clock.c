@@ -161,17 +161,15 @@ void gossip_time_sample(struct gossip *g, const struct gossip_head *h, bool is_a
                         struct gossip_out *out)
 {
     struct gossip_peer *p = gossip_peer_find(g, &h->uuid);
-    if (p == NULL || p == g->self || h->epoch != p->pub.epoch || !gossip_is_live(p))
+    if (p == NULL || p == g->self || h->epoch != p->pub.epoch || !gossip_is_live(p) || h->time == 0)
         return;
     bool has_sample = g->clock.is_settled && p->clock.rank != GOSSIP_CLOCK_UNKNOWN;
     if (!is_answer && (has_sample || g->clock.leap != 0))
         return;
 
-    usec_t sender_time = (h->time != 0 ? h->time : hlc_ms(h->hlc) * USEC_MSEC) + p->pub.rtt / 2;
+    usec_t sender_time = h->time + p->pub.rtt / 2;
     enum gossip_clock_rank old_rank = p->clock.rank;
-    p->clock.rank = h->time == 0    ? GOSSIP_CLOCK_WALL
-                    : h->is_settled ? GOSSIP_CLOCK_SETTLED
-                                    : GOSSIP_CLOCK_STARTING;
+    p->clock.rank = h->is_settled ? GOSSIP_CLOCK_SETTLED : GOSSIP_CLOCK_STARTING;
     p->clock.offset = (int64_t)(sender_time - g->now);
     if (g->clock.leap != 0)
         on_adjusted(g, gossip_clock_resolve(&g->clock, g->now, p->clock), out);

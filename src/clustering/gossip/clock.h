@@ -24,7 +24,6 @@
 enum gossip_clock_rank {
     GOSSIP_CLOCK_UNKNOWN,  /* the member has not sent its time yet */
     GOSSIP_CLOCK_STARTING, /* an estimate of its own */
-    GOSSIP_CLOCK_WALL,     /* the wall clock of an older version without a common time */
     GOSSIP_CLOCK_SETTLED,  /* the time of a cluster that serves clients */
 };
 

@@ -75,6 +75,8 @@ struct gossip_conf {
     struct gossip_addr addr; /* where others reach this node */
     struct str meta;         /* copied */
     uint16_t version_min, version_max;
+    /* A node with a lower version_min is no live member, as it may still work with such nodes. */
+    uint16_t member_version_min;
     uint32_t flags;
     size_t packet_max;       /* limit for a packet before the host adds its own bytes; 0: 1360 */
     usec_t probe_interval;   /* 0: CONTACT_PROBE_USEC */

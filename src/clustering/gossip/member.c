@@ -404,9 +404,10 @@ static void report_version_mismatch(struct gossip *g, const struct gossip_msg *m
     e->epoch = (uint64_t)m->version_min << 16 | m->version_max;
 }
 
-static bool versions_overlap(const struct gossip *g, const struct gossip_msg *m)
+static bool may_be_member(const struct gossip *g, const struct gossip_msg *m)
 {
-    return m->version_min <= g->conf.version_max && g->conf.version_min <= m->version_max;
+    return m->version_min <= g->conf.version_max && g->conf.version_min <= m->version_max &&
+           m->version_min >= g->conf.member_version_min;
 }
 
 void gossip_members_drop_older(struct gossip *g, struct gossip_out *out)
@@ -552,8 +553,9 @@ static void apply_to_unknown(struct gossip *g, const struct gossip_msg *m, enum 
     bool has_member_data = m->kind == GOSSIP_MSG_ALIVE || m->kind == GOSSIP_MSG_MEMBER;
     if (!has_member_data && state < GOSSIP_ST_DEAD)
         return; /* a suspicion is useless without an address */
-    if (has_member_data && !versions_overlap(g, m)) {
-        report_version_mismatch(g, m, out);
+    if (has_member_data && !may_be_member(g, m)) {
+        if (state < GOSSIP_ST_DEAD)
+            report_version_mismatch(g, m, out);
         return;
     }
     if (state >= GOSSIP_ST_DEAD) {
@@ -597,7 +599,7 @@ static void apply_to_known(struct gossip *g, struct gossip_peer *p, const struct
     if (new_epoch && !has_member_data && state < GOSSIP_ST_DEAD)
         return;
     if (state == GOSSIP_ST_ALIVE || (has_member_data && newer && state == GOSSIP_ST_SUSPECT)) {
-        if (!versions_overlap(g, m)) {
+        if (!may_be_member(g, m)) {
             report_version_mismatch(g, m, out);
             return;
         }

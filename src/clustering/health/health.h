@@ -71,7 +71,7 @@ struct health_peer {
     bool is_live;          /* a member of the last tick */
     bool is_asked;         /* a probe is on its way */
     bool has_failed;       /* the last probe */
-    bool is_older;         /* it answers without a report */
+    bool lacks_report;     /* it answers without one, as while it stops */
     bool is_failing_alive; /* when the last probe left, it had outlived the first failure */
     bool is_cut;           /* it lives, but no probe of this node gets an answer */
     usec_t asked_at;
@@ -108,7 +108,7 @@ struct health_event {
     enum health_event_kind {
         HEALTH_EV_TICK,    /* sample, member: at health_deadline */
         HEALTH_EV_PROBE,   /* from, wants: another node asks */
-        HEALTH_EV_ANSWER,  /* peer, report; NULL from an older version */
+        HEALTH_EV_ANSWER,  /* peer, report; NULL if the peer has none */
         HEALTH_EV_FAILURE, /* peer: the probe has timed out, or its connection has failed */
     } kind;
     usec_t now;

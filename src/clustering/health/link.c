@@ -161,7 +161,7 @@ void health_link_on_answer(struct health *h, struct health_peer *p, const struct
         late_add(h, &p->late_out, p->has_failed ? 1 : 1 + took / USEC_SEC);
     if (p->has_failed || p->report.is_cut)
         p->troubled_at = h->now;
-    p->is_older = r == NULL;
+    p->lacks_report = r == NULL;
     p->is_asked = p->has_failed = p->is_cut = false;
 }
 

@@ -91,7 +91,7 @@ static enum vote vote_of(const struct health *h, const struct health_peer *p, en
         return vote_on_hang(h, h->sample.disk_usec, &p->report.disk);
     if (s == HEALTH_LOOP_HANGS)
         return vote_on_hang(h, h->sample.turn_usec, &p->report.loops);
-    if (p->is_older) /* on slow hardware, the first upgraded node would stop the upgrade */
+    if (p->lacks_report)
         return VOTE_ABSTAIN;
     if (s == HEALTH_LINKS_SLOW)
         return vote_on_links(h, p);

@@ -82,6 +82,9 @@ struct api_conf {
     const struct log *log;
     /* Lowers data_format->oldest for the whole cluster. */
     void (*mark_upgraded)(void *arg, enum format from);
+    bool (*is_format_held)(const void *arg); /* an operator keeps the recorded one */
+    /* Holds or releases the data format. Returns 0, -EALREADY if its switch has begun, or another -errno. */
+    int (*hold_format)(void *arg, bool is_held);
     /* Appends one line for each reason why the node cannot serve clients. */
     void (*not_ready)(void *arg, struct buf *why);
     /* Raises the alarms that the node knows about itself: its readiness, disk and configuration. */

@@ -20,6 +20,7 @@
 #include "codec/record.h"
 
 #define FORMAT_TEXT "bilrost-data "
+#define HOLD_FILE "HOLD_FORMAT"
 #define FILE_MAX 4096u /* upper bound only: FORMAT and NODE are far smaller */
 #define CLUSTER_MAX 255u
 #define PATH_BYTES 4096u
@@ -53,7 +54,7 @@ static void explain(struct buf *why, const char *path, const char *what)
         buf_printf(why, "%s: %s", path, what);
 }
 
-static int read_file(struct engine_dir *d, const char *name, struct buf *out)
+static int read_file(const struct engine_dir *d, const char *name, struct buf *out)
 {
     char path[PATH_BYTES];
     if (snprintf(path, sizeof path, "%s/%s", d->path, name) >= (int)sizeof path)
@@ -147,7 +148,8 @@ static int write_node(struct engine_dir *d)
  * aside, and files left by an interrupted creation. */
 static int check_empty(struct engine_dir *d, struct buf *why)
 {
-    static const char *const allowed[] = {"LOCK", "NODE", "NODE.new", "FORMAT.new", "lost+found"};
+    static const char *const allowed[] = {"LOCK",       "NODE",    "NODE.new",
+                                          "FORMAT.new", HOLD_FILE, "lost+found"};
     struct buf names = {0};
     int r = d->fs.ops->list(d->fs.arg, d->path, &names);
     for (size_t at = 0; r == 0 && at < names.n;) {
@@ -374,7 +376,8 @@ int engine_dir_read_node_id(struct engine_fs fs, const char *path, struct uuid *
     return r;
 }
 
-int engine_dir_check(const struct engine_dir_conf *conf, struct buf *out_why)
+int engine_dir_check(const struct engine_dir_conf *conf, struct engine_dir_found *out,
+                     struct buf *out_why)
 {
     struct engine_dir *d = dir_new(conf->fs, conf->path);
     int r = read_format(d, out_why);
@@ -382,6 +385,7 @@ int engine_dir_check(const struct engine_dir_conf *conf, struct buf *out_why)
         r = check_empty(d, out_why);
     else if (r == 0)
         r = check_owner(d, conf, out_why);
+    *out = (struct engine_dir_found){d->format, d->node};
     engine_dir_close(d);
     return r;
 }
@@ -415,6 +419,27 @@ int engine_dir_format_raise(struct engine_dir *d, unsigned format)
     int r = write_format(d, format);
     pthread_mutex_unlock(&d->mutex);
     return err_trace(r);
+}
+
+/* root may have created the file so that this process cannot read it. */
+bool engine_dir_has_hold(const struct engine_dir *d)
+{
+    struct buf content = {0};
+    int r = read_file(d, HOLD_FILE, &content);
+    buf_deinit(&content);
+    return r != -ENOENT;
+}
+
+int engine_dir_set_hold(const struct engine_dir *d, bool is_held)
+{
+    if (is_held)
+        return err_trace(engine_fs_replace(d->fs, d->path, HOLD_FILE, STR("")));
+
+    char path[PATH_BYTES];
+    if (snprintf(path, sizeof path, "%s/" HOLD_FILE, d->path) >= (int)sizeof path)
+        return -ENAMETOOLONG;
+    int r = d->fs.ops->unlink(d->fs.arg, path);
+    return err_trace(r == 0 || r == -ENOENT ? d->fs.ops->dirsync(d->fs.arg, d->path) : r);
 }
 
 enum format engine_dir_oldest_format(const struct engine_dir *d)

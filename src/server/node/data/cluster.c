@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "base/mem.h"
-#include "cluster/host.h"
+#include "cluster/survey.h"
 #include "engine/dir.h"
 #include "net/address.h"
 #include "net/file.h"
@@ -16,6 +16,7 @@
 
 #define KEYS_MAX CLUSTER_KEYRING_MAX
 #define SEEDS_MAX 256
+#define CLUSTER_SUBDIR "cluster"
 
 static int outcome_from_cluster_error(int r)
 {
@@ -247,6 +248,27 @@ int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
     return r;
 }
 
+int node_cluster_survey(const struct node_conf *c, const struct uuid *self,
+                        char error[NODE_ERROR_MAX])
+{
+    struct cluster_settings s;
+    struct cluster_older_node older;
+    struct buf path = {0};
+    buf_printf(&path, "%s/" CLUSTER_SUBDIR "%c", c->data_dir, 0);
+    int r = cluster_settings_open(c, &(struct uuid){0}, &s, error);
+    s.conf.data_path = c->data_dir[0] ? buf_str(&path).p : NULL;
+    if (r == 0 && cluster_survey_finds_older(&s.conf, self, &older)) {
+        snprintf(error, NODE_ERROR_MAX,
+                 "this version needs a cluster of 0.3.0 in data format 6, but node %s (version %s) "
+                 "uses an older format. Nothing was changed. " CLUSTER_OLDER_ADVICE,
+                 older.address, older.release);
+        r = NODE_E_DATA;
+    }
+    cluster_settings_close(&s);
+    buf_deinit(&path);
+    return r;
+}
+
 int node_cluster_try_certificate(const struct node_conf *c, char error[NODE_ERROR_MAX])
 {
     struct uuid node = {0};
@@ -289,7 +311,7 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
     struct cluster_identity identity = {.uuid = n->uuid, .epoch = n->epoch, .lock = -1};
     if (!c->cluster_enable)
         return 0;
-    if (n->dir != NULL && engine_dir_ensure_subdir(n->dir, "cluster", &path) != 0) {
+    if (n->dir != NULL && engine_dir_ensure_subdir(n->dir, CLUSTER_SUBDIR, &path) != 0) {
         snprintf(error, NODE_ERROR_MAX, "%.200s/cluster: cannot be created", c->data_dir);
         return NODE_E_DATA;
     }
@@ -304,7 +326,7 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
     struct buf labels = {0};
     node_conf_labels_format(c, &labels);
     s.conf.labels = buf_str(&labels);
-    s.conf.protocol_min = node_format_protocol_min(n);
+    s.conf.protocol_min = (uint16_t)format_protocol(n->format.state.recorded);
     s.conf.log = n->log;
     s.conf.fatal = on_fatal;
     s.conf.arg = n;

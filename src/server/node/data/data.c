@@ -121,10 +121,10 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     n->uuid = net_random_uuid();
     n->epoch = 1;
-    if (!n->conf->data_dir[0])
-        return 0;
-    int r = node_mount_try(n->conf, error);
-    if (r)
+    int r = n->conf->data_dir[0] ? node_mount_try(n->conf, error) : 0;
+    if (r == 0)
+        r = node_format_check_cluster(n->conf, /*is_start=*/true, error);
+    if (r || !n->conf->data_dir[0])
         return r;
 
     struct engine_dir_conf conf = {
@@ -244,9 +244,7 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
     r = stores_new(&conf, &n->stores);
     if (r)
         return open_error(error, r, "cannot open the stores");
-    r = node_format_open(n, error);
-    if (r)
-        return r;
+    stores_format_raise(n->stores, n->format.state.in_use);
     node_disk_budget_apply(n);
     node_upgraded_open(n);
     node_tenants_apply(n);

@@ -1,18 +1,21 @@
 /* Switches a node and its cluster to a later data format.
  * SPDX-License-Identifier: Apache-2.0
  *
- * An older version would apply the commands of such a format differently, so the switch has two
+ * A node writes the format of the previous release or its own. Data of an earlier format get the previous one
+ * at the start, unless the node finds that its cluster still uses the earlier one.
+ *
+ * The previous release would apply the commands of the newest format differently, so that switch has two
  * steps. Neither is ever undone.
  *
  * 1. The node records the format in its data directory, which older versions then refuse. It raises
  *    the lowest protocol version that it announces, so that older nodes are no longer members. It
- *    does so when all members and all holders of replicas know the format, or when another node has
- *    recorded it. Holders count because gossip forgets dead members when all nodes restart.
+ *    does so when all members and all holders of replicas know the format and no operator holds the old
+ *    one (format_hold.c), or when another node has recorded it. Holders of replicas count because gossip
+ *    forgets dead members when all nodes restart.
  * 2. The node writes the format when all live members have recorded it.
  *
- * A node begins only the switch to its newest format. It follows older nodes to theirs.
- *
  * Everything here runs on loop 0. */
+#include <errno.h>
 #include <stdio.h>
 
 #include "cluster/admin_state.h"
@@ -31,18 +34,18 @@ static_assert(FORMAT_NEWEST == ENGINE_DIR_FORMAT, "the directory accepts each fo
 
 /* ---- step 1 ---- */
 
-static void set_recorded(struct node *n, enum format format)
+static void set_recorded(struct node *n)
 {
-    n->format.state.recorded = format;
+    n->format.state.recorded = FORMAT_NEWEST;
     n->format.state.awaited_node = (struct uuid){{0}};
     if (n->cluster_view)
-        cluster_protocol_min_raise(n->cluster_view[0], (uint16_t)format_protocol(format));
+        cluster_protocol_min_raise(n->cluster_view[0], (uint16_t)format_protocol(FORMAT_NEWEST));
 }
 
 static void record_on_worker(struct net_worker_job *job)
 {
     struct node *n = container_of(job, struct node, format.job);
-    n->format.result = engine_dir_format_raise(n->dir, n->format.next);
+    n->format.result = engine_dir_format_raise(n->dir, FORMAT_NEWEST);
 }
 
 static void record_done(struct net_worker_job *job)
@@ -52,7 +55,7 @@ static void record_done(struct net_worker_job *job)
     if (job->is_cancelled || n->is_freeing)
         return;
     if (n->format.result == 0) {
-        set_recorded(n, n->format.next);
+        set_recorded(n);
         return;
     }
     log_line(n->log, LOG_LEVEL_ERROR, "node.format", "%s/FORMAT cannot be written: %s",
@@ -60,14 +63,13 @@ static void record_done(struct net_worker_job *job)
     n->format.retry_at = usec_add(net_loop_now(n->loop[0]), RETRY_USEC);
 }
 
-static void record(struct node *n, enum format format)
+static void record(struct node *n)
 {
-    n->format.next = format;
     if (n->dir)
         n->format.is_busy = net_worker_push(n->worker, n->loop[0], &n->format.job, record_on_worker,
                                             record_done) == 0;
     else
-        set_recorded(n, format);
+        set_recorded(n);
 }
 
 /* True if this node may run an older version and may still take part in the cluster. */
@@ -105,79 +107,36 @@ static void on_range(void *arg, const struct kv_range_status *r)
         check_node(n, &m->uuid);
     n->format.is_busy = false;
     n->format.state.awaited_node = n->format.found;
-    if (uuid_is_zero(&n->format.found) && kv_is_ready(n->kv))
-        record(n, FORMAT_NEWEST);
+    if (uuid_is_zero(&n->format.found) && kv_is_ready(n->kv) && !node_format_is_held(n))
+        record(n);
 }
 
-/* Counts the live members that have recorded this format or a later one. */
-static size_t recorded_count(const struct cluster_view *v, enum format format)
+/* Counts the live members that have recorded the newest format. */
+static size_t recorded_count(const struct cluster_view *v)
 {
     const struct cluster_member *m;
     size_t count = 0;
     for (size_t i = 0; (m = cluster_member_at(v, i)) != NULL; i++)
-        count += m->state <= CLUSTER_ST_SUSPECT && m->version_min >= format_protocol(format);
+        count += m->state <= CLUSTER_ST_SUSPECT && m->version_min >= format_protocol(FORMAT_NEWEST);
     return count;
 }
 
-static enum format latest_recorded(const struct cluster_view *v)
-{
-    for (unsigned format = FORMAT_NEWEST; format >= FORMAT_RECORDED; format--)
-        if (recorded_count(v, format) > 0)
-            return format;
-    return FORMAT_FIRST;
-}
-
-/* ---- step 2 ---- */
-
-static void set_in_use(struct node *n)
-{
-    n->format.state.in_use = n->format.state.recorded;
-    stores_format_raise(n->stores, n->format.state.in_use);
-}
-
-static enum format format_at_start(const struct node *n)
-{
-    return n->dir ? engine_dir_format(n->dir) : FORMAT_FIRST;
-}
-
-uint16_t node_format_protocol_min(const struct node *n)
-{
-    return (uint16_t)format_protocol(format_at_start(n));
-}
-
-int node_format_open(struct node *n, char error[NODE_ERROR_MAX])
-{
-    enum format format = n->cluster_view ? format_at_start(n) : FORMAT_NEWEST;
-    int r = n->dir && format > format_at_start(n) ? engine_dir_format_raise(n->dir, format) : 0;
-    if (r) {
-        snprintf(error, NODE_ERROR_MAX, "%.200s/FORMAT: %s", n->conf->data_dir,
-                 strerrordesc_np(-r));
-        return node_outcome_from_errno(r);
-    }
-    n->format.state.recorded = format;
-    set_in_use(n);
-    return 0;
-}
-
-void node_format_update(struct node *n, usec_t now)
+static void begin_switch_if_possible(struct node *n, usec_t now)
 {
     struct node_format *f = &n->format;
-    if (f->state.in_use == FORMAT_NEWEST || f->is_busy || now < f->retry_at)
+    if (!n->cluster_view) {
+        if (!node_format_is_held(n))
+            record(n);
         return;
+    }
+
     const struct cluster_view *v = n->cluster_view[0];
     bool knows_ranges = cluster_is_joined(v) && kv_is_ready(n->kv);
     if (knows_ranges && f->pending_until == 0)
         f->pending_until = usec_add(now, PENDING_USEC_MAX);
-    if (f->state.in_use < f->state.recorded) {
-        if (recorded_count(v, f->state.recorded) < cluster_live_count(v))
-            return;
-        set_in_use(n);
-        log_line(n->log, LOG_LEVEL_NOTICE, "node.format",
-                 "the cluster uses data format %u; older versions can no longer join it",
-                 f->state.in_use);
-    } else if (latest_recorded(v) > f->state.recorded) {
-        record(n, latest_recorded(v));
-    } else if (knows_ranges) {
+    if (recorded_count(v) > 0) {
+        record(n);
+    } else if (knows_ranges && !node_format_is_held(n)) {
         f->is_busy = true;
         f->found = (struct uuid){{0}};
         kv_status(kv_client_get(kv_store_of_name(n->kv, STR("inbox.store")), /*loop=*/0), on_range,
@@ -185,10 +144,91 @@ void node_format_update(struct node *n, usec_t now)
     }
 }
 
+bool node_format_can_stay(const struct node *n)
+{
+    const struct node_format *f = &n->format;
+    if (f->state.in_use == FORMAT_NEWEST || node_format_is_held(n))
+        return true;
+    if (!n->cluster_view || f->state.recorded == FORMAT_NEWEST)
+        return false;
+
+    const struct cluster_view *v = n->cluster_view[0];
+    bool is_prevented =
+        !uuid_is_zero(&f->state.awaited_node) && prevents_switch(v, &f->state.awaited_node);
+    const struct cluster_member *m;
+    for (size_t i = 0; (m = cluster_member_at(v, i)) != NULL; i++)
+        is_prevented = is_prevented || prevents_switch(v, &m->uuid);
+    return is_prevented && recorded_count(v) == 0;
+}
+
+/* ---- step 2 ---- */
+
+static void end_switch_if_possible(struct node *n)
+{
+    const struct cluster_view *v = n->cluster_view ? n->cluster_view[0] : NULL;
+    if (v && recorded_count(v) < cluster_live_count(v))
+        return;
+
+    n->format.state.in_use = FORMAT_NEWEST;
+    stores_format_raise(n->stores, FORMAT_NEWEST);
+    log_line(n->log, LOG_LEVEL_NOTICE, "node.format",
+             "the cluster uses data format %u; older versions can no longer join it",
+             FORMAT_NEWEST);
+}
+
+void node_format_update(struct node *n, usec_t now)
+{
+    struct node_format *f = &n->format;
+    node_format_hold_update(n);
+    if (f->state.in_use == FORMAT_NEWEST || f->is_busy || now < f->retry_at)
+        return;
+    if (f->state.recorded == FORMAT_NEWEST)
+        end_switch_if_possible(n);
+    else
+        begin_switch_if_possible(n, now);
+}
+
 bool node_format_is_pending(const struct node *n, usec_t now)
 {
     const struct node_format *f = &n->format;
-    return f->state.in_use < FORMAT_NEWEST &&
+    return n->cluster_view && f->state.in_use < FORMAT_NEWEST && !node_format_is_held(n) &&
            !cluster_member_find(n->cluster_view[0], &f->state.awaited_node) &&
            (f->pending_until == 0 || now < f->pending_until);
+}
+
+/* ---- the start ---- */
+
+int node_format_check_cluster(const struct node_conf *c, bool is_start, char error[NODE_ERROR_MAX])
+{
+    if (!c->cluster_enable)
+        return 0;
+
+    /* Opening the directory reports what is wrong with it. */
+    struct engine_dir_conf conf = {.path = c->data_dir, .fs = engine_fs_posix()};
+    struct engine_dir_found found = {0};
+    int r = c->data_dir[0] ? engine_dir_check(&conf, &found, /*out_why=*/NULL) : 0;
+    if (r != 0 && r != -ENOENT)
+        return 0;
+
+    if (found.format >= FORMAT_PREVIOUS || (found.format == 0 && !is_start))
+        return 0;
+    return node_cluster_survey(c, &found.node, error);
+}
+
+int node_format_open(struct node *n, char error[NODE_ERROR_MAX])
+{
+    node_format_hold_open(n);
+
+    enum format found = n->dir ? engine_dir_format(n->dir) : FORMAT_PREVIOUS;
+    bool may_switch = !n->conf->cluster_enable && !node_format_is_held(n);
+    enum format format = may_switch || found == FORMAT_NEWEST ? FORMAT_NEWEST : FORMAT_PREVIOUS;
+    int r = n->dir && format > found ? engine_dir_format_raise(n->dir, format) : 0;
+    if (r) {
+        snprintf(error, NODE_ERROR_MAX, "%.200s/FORMAT: %s", n->conf->data_dir,
+                 strerrordesc_np(-r));
+        return node_outcome_from_errno(r);
+    }
+
+    n->format.at_start = n->format.state.recorded = n->format.state.in_use = format;
+    return 0;
 }

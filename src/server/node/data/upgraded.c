@@ -19,11 +19,11 @@ static bool has_row(const struct cluster_view *v, enum format from)
            NULL;
 }
 
-static bool has_member_up_to(const struct cluster_view *v, enum format format)
+static bool has_member_of_previous_release(const struct cluster_view *v)
 {
     const struct cluster_member *m;
     for (size_t i = 0; (m = cluster_member_at(v, i)) != NULL; i++)
-        if (m->state == CLUSTER_ST_ALIVE && m->version_max < format_protocol(format + 1))
+        if (m->state == CLUSTER_ST_ALIVE && m->version_max < format_protocol(FORMAT_NEWEST))
             return true;
     return false;
 }
@@ -63,8 +63,10 @@ void node_upgraded_update(struct node *n)
 
     struct cluster_view *v = n->cluster_view[0];
     for (enum format from = FORMAT_UNMARKED; from < n->format.state.oldest; from++)
-        if (has_row(v, from) || has_member_up_to(v, from))
+        if (has_row(v, from))
             node_upgraded_mark(n, from);
+    if (has_member_of_previous_release(v))
+        node_upgraded_mark(n, FORMAT_PREVIOUS);
 
     enum format oldest = n->format.state.oldest;
     if (oldest < FORMAT_NEWEST && !has_row(v, oldest))

@@ -130,6 +130,8 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .durability = c->data_dir[0] ? c->durability : "memory",
         .data_format = &n->format.state,
         .mark_upgraded = node_upgraded_mark,
+        .is_format_held = node_format_is_held,
+        .hold_format = node_format_hold_set,
         .memory_limit = n->memory_limit,
         .address = c->api_host[0] ? address : NULL,
         .unix_path = socket_path(n),

@@ -191,8 +191,8 @@ static void on_health_timer(void *arg, usec_t now)
     buf_deinit(&reasons);
     node_listen_update(n);
     node_data_keep_reserve(n, now);
-    bool is_switching =
-        n->format.state.in_use < FORMAT_NEWEST && uuid_is_zero(&n->format.state.awaited_node);
+    bool is_switching = n->format.state.in_use < FORMAT_NEWEST && !node_format_is_held(n) &&
+                        uuid_is_zero(&n->format.state.awaited_node);
     bool has_started = n->ports.are_open || n->is_drained;
     net_timer_set(n->loop[0], &n->health_timer,
                   usec_add(now, has_started && !is_switching ? SHORT_INTERVAL_USEC : CHECK_USEC));

@@ -158,6 +158,8 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     if (r == 0)
         r = node_data_open(n, out_error);
     if (r == 0)
+        r = node_format_open(n, out_error);
+    if (r == 0)
         r = threads_new(n, configured_loop_count(params), out_error);
     if (r == 0)
         r = node_cluster_open(n, out_error);

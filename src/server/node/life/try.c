@@ -1,8 +1,8 @@
 /* Checks whether a node could start with a configuration.  SPDX-License-Identifier: Apache-2.0
  *
  * Opens and closes everything that a start reads: certificates, password and ACL files, plugins,
- * tokens, cluster keys, and the format of the data directory.  Nothing is written, locked or opened
- * to the network, so this is possible while a node uses the same files. */
+ * tokens, cluster keys, and the format of the data directory.  Nothing is written or locked, and no
+ * port is opened, so this is possible while a node uses the same files. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -16,10 +16,11 @@ static int data_format_try(const struct node_conf *c, char error[NODE_ERROR_MAX]
     struct engine_dir_conf conf = {.path = c->data_dir,
                                    .fs = engine_fs_posix(),
                                    .cluster = str_of(c->cluster_enable ? c->cluster_env : "")};
+    struct engine_dir_found found;
     struct buf why = {0};
     if (!c->data_dir[0])
         return 0;
-    int r = engine_dir_check(&conf, &why);
+    int r = engine_dir_check(&conf, &found, &why);
     /* If the directory is missing or unreadable for this user, the start creates it or reports the
      * error. */
     bool is_fine = r == 0 || r == -ENOENT || r == -EACCES;
@@ -77,6 +78,8 @@ int node_try(struct node_conf *c, const struct node_conf *running, char error[NO
         r = data_format_try(c, error);
     if (r == 0 && !running)
         r = node_copy_try(c, error);
+    if (r == 0 && !running)
+        r = node_format_check_cluster(c, /*is_start=*/false, error);
     node_listeners_free(&n);
     auth_files_unref(n.auth);
     auth_plugins_free(plugins);

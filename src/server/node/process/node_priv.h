@@ -28,11 +28,12 @@ struct node_loop_heartbeat {
 struct node_format {
     struct api_data_format state;
     struct net_worker_job job; /* writes the file FORMAT */
-    enum format next;          /* what the job writes */
     int result;                /* of the job */
     bool is_busy;              /* the job runs, or the ranges are being checked */
     struct uuid found;         /* during that check: a node that prevents the switch */
     usec_t retry_at, pending_until;
+    enum format at_start;
+    bool has_hold_file; /* data/format_hold.c */
 };
 
 /* The last measurement for custom balancers (data/balancer.c). */

@@ -55,12 +55,6 @@ const struct cluster_member *cluster_member_find(const struct cluster_view *s,
     return &s->member[uuid->b[0]];
 }
 
-bool cluster_all_know(const struct cluster_view *s, enum format_feature feature)
-{
-    (void)s;
-    return CLUSTER_PROTOCOL >= format_needs[feature].protocol;
-}
-
 bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint64_t epoch)
 {
     return s->member[uuid->b[0]].epoch == epoch;
@@ -700,7 +694,6 @@ START_TEST(stall_of_one_loop_makes_all_loops_avoid_its_node)
 }
 END_TEST
 
-/* The empty confirmation comes from an older version. */
 START_TEST(reported_node_is_avoided_until_it_confirms_a_probe)
 {
     int outcome[] = {0, 0, CLUSTER_LINK_E_NO_SERVICE, CLUSTER_LINK_E_TIMEOUT};

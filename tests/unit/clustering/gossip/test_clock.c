@@ -7,7 +7,6 @@
 #define YEAR (365 * 86400 * SEC)
 
 #define STARTING GOSSIP_CLOCK_STARTING
-#define WALL GOSSIP_CLOCK_WALL
 #define SETTLED GOSSIP_CLOCK_SETTLED
 
 /* A node that starts at offset 0 receives these times. */
@@ -26,16 +25,6 @@ static const struct {
      {{STARTING, -YEAR}, {STARTING, -YEAR}, {SETTLED, 9 * SEC}},
      3,
      9 * SEC,
-     true},
-    {"older versions decide among those that start",
-     {{STARTING, 0}, {WALL, YEAR}, {WALL, 7 * SEC}},
-     3,
-     7 * SEC,
-     false},
-    {"one that serves decides over older versions",
-     {{WALL, YEAR}, {WALL, YEAR}, {SETTLED, 0}},
-     3,
-     0,
      true},
     {"not heard yet", {{GOSSIP_CLOCK_UNKNOWN, YEAR}, {GOSSIP_CLOCK_UNKNOWN, YEAR}}, 2, 0, false},
 };
@@ -68,7 +57,8 @@ static int64_t adjust_for(struct gossip_clock *c, unsigned seconds,
 START_TEST(test_starting_nodes_do_not_change_the_time)
 {
     struct gossip_clock c = {.is_settled = true};
-    const struct gossip_clock_sample others[] = {{STARTING, YEAR}, {STARTING, -YEAR}, {WALL, YEAR}};
+    const struct gossip_clock_sample others[] = {
+        {STARTING, YEAR}, {STARTING, -YEAR}, {STARTING, YEAR}};
     ck_assert_int_eq(adjust_for(&c, 60, others, 3), 0);
     ck_assert_int_eq(c.offset, 0);
 }

@@ -31,7 +31,7 @@ struct node {
     uint32_t call_loss_ppm[NODES_MAX]; /* the same, but only in connections that this node opens */
     usec_t delay[NODES_MAX];
     bool cannot_connect[NODES_MAX]; /* to that node; open connections work */
-    bool is_idle, is_dead, is_older;
+    bool is_idle, is_dead, lacks_report;
     struct health_sample sample;
 
     struct health health;
@@ -85,7 +85,7 @@ static void probe_advance(unsigned i, unsigned peer)
     struct health_event ev = {.kind = is_answered ? HEALTH_EV_ANSWER : HEALTH_EV_FAILURE,
                               .now = now,
                               .peer = peer,
-                              .report = node[to].is_older ? NULL : &p->report};
+                              .report = node[to].lacks_report ? NULL : &p->report};
     (void)health_step(&node[i].health, &ev);
     p->fails_at = 0;
 }
@@ -151,7 +151,7 @@ static void run(usec_t span)
             struct node *n = &node[i];
             if (is_running(n))
                 work(n);
-            if (is_running(n) && !n->is_older && now >= health_deadline(&n->health))
+            if (is_running(n) && !n->lacks_report && now >= health_deadline(&n->health))
                 tick(i);
             for (unsigned k = 0; k < HEALTH_PEER_MAX; k++)
                 if (n->probe[k].fails_at != 0)

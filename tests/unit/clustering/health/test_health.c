@@ -394,11 +394,11 @@ START_TEST(half_of_the_nodes_are_never_sick)
 }
 END_TEST
 
-START_TEST(older_peers_confirm_only_hangs)
+START_TEST(peers_without_reports_confirm_only_hangs)
 {
     start(_i);
     for (struct node *n = node; n < node + node_count; n++)
-        n->is_older = n != node;
+        n->lacks_report = n != node;
     node[0].sync_usec = SEC;
     assert_nobody_sick_for(60 * SEC);
     node[0].sync_usec = HANGS;
@@ -470,7 +470,7 @@ Suite *unit_suites(int i)
     tcase_add_loop_test(t, distant_site_is_not_sick, 0, SIZES);
     tcase_add_loop_test(t, single_outage_is_no_sickness, 0, SIZES);
     tcase_add_loop_test(t, half_of_the_nodes_are_never_sick, 0, SIZES);
-    tcase_add_loop_test(t, older_peers_confirm_only_hangs, 0, SIZES);
+    tcase_add_loop_test(t, peers_without_reports_confirm_only_hangs, 0, SIZES);
     tcase_add_test(t, threshold_of_zero_leaves_only_the_warning);
     tcase_add_test(t, report_has_a_fixed_format_that_can_grow);
     suite_add_tcase(s, t);
