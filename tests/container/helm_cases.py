@@ -9,7 +9,7 @@ from engine import output, read
 from installed import Installed
 from kube import OLD_TREE
 from paths import TOP
-from releases import FORMAT, WITHOUT_HEALTH, release as build_release
+from releases import FORMAT, PREVIOUS, release as build_release
 from traffic import PASSWORD, USER, Load, Webhook
 from waiting import assert_equal, retry, until
 
@@ -68,11 +68,11 @@ def test_typo_reaches_no_pod(w):
 
 
 def test_upgrade_from_the_released_chart(w):
-    build_release(WITHOUT_HEALTH)
-    release = Installed(w, config="connection_max = 5000;").upgrade(chart=OLD_TREE + "/container/chart", image={"tag": WITHOUT_HEALTH})
+    build_release(PREVIOUS)
+    release = Installed(w, config="connection_max = 5000;").upgrade(chart=OLD_TREE + "/container/chart", image={"tag": PREVIOUS})
     load = Load(release)
     release.wait_whole()
-    assert release.pods[0].ctl("status")["commit"] == WITHOUT_HEALTH
+    assert release.pods[0].ctl("status")["commit"] == PREVIOUS
     assert_equal(release.helm("--reset-then-reuse-values", image={"tag": ""}), "")
     assert "5000" in release.files_of({"configMap": {"name": "mq-bilrost"}}, None)["20-values.conf"]  # the old pods still mount it
     retry(lambda: assert_equal(release.pods[0].ctl("status")["dataFormat"], FORMAT), within=3 * DEADLINE)

@@ -11,12 +11,12 @@ import yaml
 from deadlines import DEADLINE
 from engine import Container, output, write
 from paths import TOP
-from releases import WITHOUT_HEALTH
+from releases import PREVIOUS
 from traffic import Entrance
 from waiting import retry
 
 CHART = TOP + "/container/chart"
-OLD_TREE = TOP + "/build/releases/" + WITHOUT_HEALTH  # its files replace those of an image with this tag
+OLD_TREE = TOP + "/build/releases/" + PREVIOUS  # its files replace those of an image with this tag
 NAMESPACE = "iot"
 RESOLVER = "search {0}.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n".format(NAMESPACE)
 UNVERIFIED = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # as the probes of Kubernetes
@@ -48,7 +48,7 @@ class Pod(Container):
         fields = {"status.podIP": address, "metadata.labels['topology.kubernetes.io/zone']": release.zones.get(name, "")}
         env = {e["name"]: e["value"] if "value" in e else fields[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in self.spec.get("env", [])}
         mounts = [(volumes[m["name"]], m["mountPath"], m.get("readOnly", m["name"] in release.read_only)) for m in self.spec["volumeMounts"]]
-        if self.spec["image"].endswith(":" + WITHOUT_HEALTH):
+        if self.spec["image"].endswith(":" + PREVIOUS):
             mounts += [(OLD_TREE + "/build/bilrostd", "/usr/sbin/bilrostd", True), (OLD_TREE + "/container/files/cluster.conf", "/etc/bilrost/cluster.conf", True)]
         super().__init__(engine, name, self.spec.get("command", engine.image.config["Entrypoint"]) + self.spec.get("args", []), env, mounts,
                          address, "%(runAsUser)d:%(runAsGroup)d" % security, self.spec["securityContext"]["readOnlyRootFilesystem"],

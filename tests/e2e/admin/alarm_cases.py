@@ -83,25 +83,6 @@ def test_only_the_sick_node_may_stop(w):
         delay_disk(sick, "sync", 0)
 
 
-@slow("runs 0.2.0")
-def test_older_node_is_understood(w):
-    """The new package asks the old broker, and a new node reads the facts of old ones."""
-    (a, b, c), _ = old_cluster(w, commit=FIFTH)
-    wait_may_stop(w, a)
-    c.kill()
-    wait_may_not_stop(w, a, " is dead")
-    c.start()
-    wait_may_stop(w, a)
-
-    restart_with(a, w.args.broker)
-    for n in a, b:
-        n.edit("workers = ", "workers = 1")
-        n.reload()
-    wait_alarms(a, "restart_pending")
-    wait_for_status(w, a, r"(?s)(workers changes with the next restart.*){2}")
-    assert ctl_of(release(FIFTH), b, "status")[1].count("workers changes with the next restart") == 2
-
-
 @slow("waits for two deaths")
 def test_metrics_have_the_alarms_without_a_quorum(w):
     a, b, c = nodes = ready_cluster(w, 3)

@@ -55,13 +55,6 @@ def assert_tenant_counts(w, n):
         command(w, n, "-T", owner, "user", "remove", "bob")
 
 
-@slow("an old release")
-def test_old_node_is_kept_from_guessing(w):
-    n = old_cluster(w, commit=WITHOUT_HEALTH)[0][0]
-    assert_purge_is_exact(w, n)
-    assert_tenant_counts(w, n)
-
-
 def test_command_for_a_tenant_touches_no_other(w):
     assert_tenant_counts(w, n := queue_node(w))
     command(w, n, "-T", "acme", "connector", "add", "hook", "http", "url=http://127.0.0.1:1/", "filter=a")

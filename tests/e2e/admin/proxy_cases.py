@@ -101,19 +101,11 @@ def test_lost_parameter_never_redirects_a_drain(w):
 
 
 @slow("old releases")
-def test_old_nodes_behind_a_proxy_get_all_parameters_or_no_command(w):
+def test_nodes_before_the_previous_release_get_no_command_with_parameters(w):
     for commit in FIRST, SECOND, THIRD, WITHOUT_HEALTH:
         nodes, ports = old_cluster(w, commit=commit)
-        third = api_get(ports[2], "/status")["id"]
-        with proxy("nginx", ports[0]) as url:
-            assert json.loads(checked_output(remote(w, url, "--json", "status")))["nodes"]
-            for words in ("drain", third), ("range", "inbox.store"):
-                code, _, err = remote(w, url, *words)
-                assert code == 76 and "underscores" in err and drained(ports[0]) == [], (commit, err)
-            assert remote(w, url, "backup", nodes[0].dir + "/backup")[0] != 0
-        with proxy("haproxy", ports[0]) as url:
-            checked_output(remote(w, url, "drain", third))
-        retry(lambda: assert_equal(drained(ports[0]), [third]))
+        code, _, err = ctl(w, nodes[0], "drain", api_get(ports[2], "/status")["id"])
+        assert code == 76 and "nothing was done" in err and drained(ports[0]) == [], (commit, err)
         for n in nodes:
             n.kill()
 
@@ -121,7 +113,7 @@ def test_old_nodes_behind_a_proxy_get_all_parameters_or_no_command(w):
 @slow("old releases")
 def test_old_and_new_bilrostctl_work_with_the_other_nodes(w):
     old = release(WITHOUT_HEALTH)
-    for n, program in (old_cluster(w, commit=WITHOUT_HEALTH)[0][0], w.args.broker), (w.cluster(2, prepare=with_api)[0], old):
+    for n, program in (old_cluster(w)[0][0], w.args.broker), (w.cluster(2, prepare=with_api)[0], old):
         def run(*words):
             return checked_output(ctl_of(program, n, "--yes", *words))
         target, count = connected(n, ODD), queue_noise(n, "away", 1)
@@ -136,7 +128,7 @@ def test_old_and_new_bilrostctl_work_with_the_other_nodes(w):
         run("kill", ODD)
         assert target.expect(DISCONNECT)
         code, exported, err = ctl_of(program, n, "export")
-        assert code == 0 and ("rules of balancers are missing" in err) == (program != old), err
+        assert code == 0, err
         run("import", n.file("export", exported))
         run("restore", n.dir + "/backup")
         drain_noise(n, "away", count)

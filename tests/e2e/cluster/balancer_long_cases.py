@@ -105,21 +105,6 @@ def test_scripted_balancer_gives_commands_of_all_kinds(w):
     assert (last["leader"], members(last, True), members(last, False)) == (spare, moved, []), last
 
 
-def test_scripted_balancer_waits_for_the_upgrade_of_all_nodes(w):
-    def prepare(n):
-        n.api = with_api(n)
-        if n is w.nodes[0]:
-            install(n, release(THIRD))
-        else:
-            add_scripted(w, n)
-    old, n = w.cluster(2, prepare=prepare)
-    assert "needs all nodes upgraded; an older version is on " in refusal(w, n, "enable", STORE, "Scripted")
-    retry(lambda: assert_equal(len(dry_run(n, "Scripted")["view"]["nodes"]), 2))
-    assert "did not answer" not in balancer(w, n, "log")
-    restart_with(old, w.args.broker)
-    retry(lambda: balancer(w, n, "enable", STORE, "Scripted"))
-
-
 def test_plugins_of_released_versions_work(w):
     for commit in (FIRST, SECOND, THIRD):
         tree = os.path.dirname(os.path.dirname(release(commit)))

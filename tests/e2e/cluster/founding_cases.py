@@ -12,7 +12,7 @@ from foundings import bridge, foundings, lone_nodes, member, retained, wait_one_
 from logs import log_count, wait_logged
 from mqtt import DISCONNECT
 from ports import free_port
-from releases import THIRD, install, release, restart_with
+from releases import THIRD, install, release, upgrade_stopped
 from startup import assert_start_fails
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
@@ -149,7 +149,7 @@ def test_operator_chooses_one_of_two_foundings(w):
 
 @slow("an old release")
 def test_two_foundings_of_the_third_release_are_upgraded(w):
-    """That release uses the older one and cannot count items. An upgraded node must not turn to its own, empty founding."""
+    """That release uses the older one and cannot count items. The upgraded nodes keep the one with items."""
     env = free_port()
     old, young = [member(w, env, free_port()) for _ in range(2)]
     nodes = [old, young, bridge(w, [old, young])]
@@ -160,14 +160,7 @@ def test_two_foundings_of_the_third_release_are_upgraded(w):
     young.start().wait_ready()
     nodes[2].start()
     wait_for_status(w, young, "critical: .*was founded twice", code=1)
-    assert young.terminate() == 0
-    install(young, w.args.broker)
-    young.start()  # it is not ready before the node with the accounts is upgraded too
-    wait_for_status(w, young, "critical: .*was founded twice", code=1)
-    retry(lambda: assert_equal(len(foundings(young)), 1))  # it has recorded its own one
-    assert retained(w, young, "kept/#") == {"kept/ann"}
-    for n in (old, nodes[2]):
-        restart_with(n, w.args.broker)
+    upgrade_stopped(w, nodes)
     wait_one_founding(w, nodes)
     assert retained(w, young, "kept/#") == {"kept/ann"}
     assert_deliveries(old, young)

@@ -79,19 +79,3 @@ def test_every_replica_matches_retained_messages(w):
     finally:
         learner.process.send_signal(signal.SIGCONT)
     assert_matches(learner, "1")
-
-
-@slow("an old release")
-def test_retained_messages_are_matched_beside_the_third_release(w):
-    """Its leaders give a read index, and its other replicas leave the match to the leader."""
-    nodes, ports = old_cluster(w)
-    for n, port in zip(nodes, ports):
-        n.api = port
-    disable_balancer(ports, STORE, "RangeLeaderBalancer")
-    place_replicas(nodes, STORE, 1, 1)
-    leader, (learner,), (without,) = roles(nodes, STORE)
-    for i, n in enumerate((without, learner)):
-        restart_with(n, w.args.broker)
-        retry(lambda: retain(connected(leader), "fleet/z/z/alarm", str(i)))
-        for _ in range(8):
-            retry(lambda: assert_matches(n, str(i)))

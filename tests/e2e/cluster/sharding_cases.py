@@ -12,7 +12,7 @@ from deadlines import DEADLINE
 from load import lossless_load
 from paths import BENCH
 from queues import resume
-from releases import THIRD, ctl_of, old_cluster, release, restart_with, wait_switched
+from releases import THIRD, ctl_of, old_cluster, release, upgrade_stopped, wait_switched
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
 
 SLOW = slow("full load, and hundreds of ranges", "alone")
@@ -31,21 +31,20 @@ def run_load(nodes):
 
 
 def upgrade(w, nodes, ports):
-    for n in nodes:
-        restart_with(n, w.args.broker)
+    upgrade_stopped(w, nodes)
     wait_switched(nodes, ports)
 
 
 def test_sharding_begins_after_an_upgrade(w):
-    nodes, ports = old_cluster(w)
+    nodes, ports = old_cluster(w, commit=THIRD)
+    upgrade(w, nodes, ports)
     with lossless_load(nodes):
-        upgrade(w, nodes, ports)
         run_load(nodes)
     assert range_count(ports[0]) > 1
 
 
 def test_sharding_respects_the_rules_of_an_operator(w):
-    nodes, ports = old_cluster(w)
+    nodes, ports = old_cluster(w, commit=THIRD)
     checked_output(ctl_of(release(THIRD), nodes[0], "balancer", "rules", "inbox.store", "RangeSplitBalancer",
                           '{"maxBytesPerRange": 10000000000}'))
     upgrade(w, nodes, ports)

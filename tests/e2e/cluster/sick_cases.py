@@ -199,7 +199,7 @@ def test_lossy_node_sends_clean_subscribers_away(w):
 
 @slow("needs a release")
 def test_older_nodes_take_over_from_a_sick_one(w):
-    (sick, *older), _ = old_cluster(w, commit=WITHOUT_HEALTH)
+    (sick, *older), _ = old_cluster(w)
     with_adjustable_disk(sick)
     restart_with(sick, w.args.broker)
     until(lambda: node_id(sick) in leaders(older[0]))

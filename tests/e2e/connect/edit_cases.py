@@ -104,7 +104,7 @@ def test_connector_logs_in_at_an_anonymous_listener(w):
 
 @slow("an old release")
 def test_connector_works_through_an_upgrade_in_either_order(w):
-    (nodes, ports), hook = old_cluster(w, commit=WITHOUT_HEALTH), Picky(w)
+    (nodes, ports), hook = old_cluster(w), Picky(w)
     n = nodes[0]
     n.api = ports[0]
     retry(lambda: command(w, n, "connector", "add", "out", *hook.keys, "filter=a"))

@@ -11,7 +11,7 @@ from ctl import ctl, ctl_path
 from mqtt import PUBLISH, SUBSCRIBE, props, text
 from queues import numbers, publish_all
 from ranges import move_leaders, roles
-from releases import WITHOUT_HEALTH, install, old_cluster, restart_with, wait_switched
+from releases import WITHOUT_HEALTH, ctl_of, install, old_cluster, upgrade_stopped, wait_switched
 from waiting import retry, until
 
 
@@ -85,6 +85,10 @@ def test_queue_follows_its_connector_after_a_node_has_died(w):
     until(lambda: "$queue/connector.removed of tenant default collects messages for a connector that does not" in ctl(w, other, "status")[1])
 
 
+def old_command(n, *argv):
+    return checked_output(ctl_of(n.args.broker, n, *argv))
+
+
 def old_nodes(w):
     nodes, ports = old_cluster(w, commit=WITHOUT_HEALTH)
     for n, port in zip(nodes, ports):
@@ -96,8 +100,8 @@ def old_nodes(w):
 def test_queue_that_an_old_release_left_without_routes_heals(w):
     nodes, _ = old_nodes(w)
     _, caller, other = stop_store(nodes, "dist.worker")
-    retry(lambda: command(w, caller, "queue", "named"))
-    begin(w, caller, "queue", "add", "jobs", "a")
+    retry(lambda: old_command(caller, "queue", "named"))
+    w.spawn(os.path.join(os.path.dirname(caller.args.broker), "bilrostctl"), "-H", "unix:%s/api.sock" % caller.dir, "queue", "add", "jobs", "a")
     retry(lambda: queue_info(other, "jobs"))
     for broker, code in (nodes[0].args.broker, 0x10), (w.args.broker, 0):
         for n in nodes:
@@ -111,22 +115,17 @@ def test_queue_that_an_old_release_left_without_routes_heals(w):
 @slow("an old release")
 def test_named_queue_and_its_dead_letters_pass_an_upgrade(w):
     nodes, ports = old_nodes(w)
-    disable_balancer(ports, "inbox.store", "RangeLeaderBalancer")
-    command(w, nodes[0], "queue", "add", "jobs", "a", "attempts=2", "keep=1h")
-    restart_with(nodes[1], w.args.broker)
-    for k, (leader, other) in enumerate((nodes[1::-1], nodes[:2])):
-        move_leaders(leader, "inbox.store")
-        command(w, other, "queue", "set", "jobs", "filter=t%d" % k)
-        assert set(publish_all(connected(leader), "t%d" % k, numbers(100))) == {0}
-        c = reader(other, "jobs")
+    old_command(nodes[0], "queue", "add", "jobs", "a", "attempts=2", "keep=1h")
+    for k, run in enumerate((old_command, lambda *argv: command(w, *argv))):
+        run(nodes[0], "queue", "set", "jobs", "filter=t%d" % k)
+        assert set(publish_all(connected(nodes[1]), "t%d" % k, numbers(100))) == {0}
+        c = reader(nodes[0], "jobs")
         for _ in range(101):
             acknowledge(c, m := c.expect(PUBLISH), 0x80 * (m.payload == b"7"))
-        wait_backlog(other, "jobs", 0)
+        wait_backlog(nodes[0], "jobs", 0)
         if k == 0:
             c.disconnect(wait=True)
-    assert "needs all nodes upgraded" in ctl(w, nodes[1], "queue", "retry", "jobs")[2]
-    for n in nodes[::2]:
-        restart_with(n, w.args.broker)
+            upgrade_stopped(w, nodes)
     wait_switched(nodes, ports)
     command(w, nodes[0], "queue", "retry", "jobs")
     assert [(m.topic, m.payload) for m in take(c, 2)] == [("t0", b"7"), ("t1", b"7")]

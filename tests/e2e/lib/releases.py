@@ -16,6 +16,7 @@ FIFTH = "84138b1c"  # 0.2.0
 PREVIOUS = "95729b4c"  # 0.3.0
 FORMAT_OF = {FIRST: 1, SECOND: 1, THIRD: 3, WITHOUT_HEALTH: 4, FIFTH: 5, PREVIOUS: 6}  # in the file FORMAT
 FORMAT = 7
+ALL = tuple(FORMAT_OF)
 RELEASES = os.path.join(TOP, "build/releases")
 
 
@@ -40,7 +41,7 @@ def ctl_of(broker, node, *argv):
     return r.returncode, r.stdout, r.stderr
 
 
-def old_cluster(w, count=3, commit=THIRD):
+def old_cluster(w, count=3, commit=PREVIOUS):
     """A cluster of a release, in which each range has three voters; its nodes and API ports."""
     ports = []
 
@@ -58,6 +59,17 @@ def restart_with(n, broker):
     assert n.terminate() in ((0, -signal.SIGSEGV) if is_released else (0,))
     install(n, broker)
     n.start().wait_ready()
+
+
+def upgrade_stopped(w, nodes):
+    """Kills all nodes, and starts them with the program under test. Their logs then have commands of the old release."""
+    for n in nodes:
+        n.kill()
+    for n in nodes:
+        install(n, w.args.broker)
+        n.start()
+    for n in nodes:
+        n.wait_ready()
 
 
 def format_on_disk(n):

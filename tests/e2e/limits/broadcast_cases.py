@@ -9,7 +9,7 @@ from mqtt import PUBLISH, PUBREC
 from nodes import rss
 from queues import publish_all, resume
 from ranges import roles
-from releases import FIFTH, old_cluster, restart_with, wait_switched
+from releases import FIFTH, old_cluster, restart_with, upgrade_stopped, wait_switched
 from waiting import CLUSTER_TIMEOUT, assert_equal, expect, retry
 
 
@@ -120,7 +120,7 @@ def test_wills_for_a_fleet_are_not_repeated_while_they_wait(w):
 
 @slow("needs release 0.2.0")
 def test_broadcasts_continue_through_an_upgrade(w):
-    """Queues of QoS 0 and 1 get messages from old, mixed and upgraded nodes."""
+    """Queues of QoS 0 and 1 get messages from old and from upgraded nodes."""
     nodes, ports = old_cluster(w, commit=FIFTH)
     names, bodies = store_fleet(nodes[0].port, "fleet"), []
     subscribed(nodes[0], "fleet", 0, "qos0", **PERSISTENT).disconnect(wait=True)
@@ -131,9 +131,8 @@ def test_broadcasts_continue_through_an_upgrade(w):
         assert_equal(set(publish_all(connected(node), "fleet", bodies[-3:])), {0})
 
     broadcast(nodes[0])
-    for n in nodes:
-        restart_with(n, w.args.broker)
-        broadcast(n)
+    upgrade_stopped(w, nodes)
+    broadcast(nodes[1])
     wait_switched(nodes, ports)
     broadcast(nodes[0])
 

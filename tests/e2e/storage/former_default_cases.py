@@ -10,7 +10,7 @@ from mqtt import Client
 from names import unique_id
 from pictures import device, last_will, read_late_messages, stored, watch
 from ports import refuses_connections
-from releases import FIFTH, install, old_cluster, release, restart_with, wait_switched
+from releases import FIFTH, install, old_cluster, release, restart_with, upgrade_stopped, wait_switched
 from waiting import RECOVERY_TIMEOUT, assert_equal, retry, until
 
 ADVICE = "tenant", "set", "default", "RefuseConnectWhenUnavailable=false", "PersistentTopicAlias=false"
@@ -23,19 +23,13 @@ def offers_aliases(n):
 @slow("old releases")
 def test_upgraded_cluster_keeps_former_defaults_until_they_are_turned_off(w):
     nodes, ports = old_cluster(w, 4, FIFTH)
-    restart_with(nodes[0], w.args.broker)
-    assert offers_aliases(nodes[0])
-    for change in (ADVICE, ("queue", "add", "jobs", "a", "whenFull=wait"),
-                   ("connector", "add", "hook", "http", "url=http://127.0.0.1:1/", "filter=a", "maxRate=1")):
-        assert "this needs all nodes upgraded" in ctl(w, nodes[0], *change)[2]
-    for n in nodes[1:3]:
-        restart_with(n, w.args.broker)
+    upgrade_stopped(w, nodes[:3])
     wait_switched(nodes[:3], ports[:3])
 
     newcomer = nodes[3]
     install(newcomer, w.args.broker)
     newcomer.start().wait_ready()
-    assert all(offers_aliases(n) for n in nodes)
+    retry(lambda: assert_equal([offers_aliases(n) for n in nodes], [True] * 4))
     command(w, newcomer, "--yes", "drain")
     retry(lambda: assert_connect_refused(newcomer.port, 5, 0x9C))
 
@@ -71,8 +65,7 @@ def test_backup_of_an_upgraded_node_brings_its_former_defaults(w):
 def test_upgraded_cluster_discards_wills_at_a_stop_until_that_is_turned_off(w):
     """A node stops twice with a connected device: before and after the operator changes the setting."""
     nodes, ports = old_cluster(w, 3, FIFTH)
-    for n in nodes:
-        restart_with(n, w.args.broker)
+    upgrade_stopped(w, nodes)
     wait_switched(nodes, ports)
     wait_three_voters(nodes)
     picture = retry(lambda: watch(nodes[1], "will/+"), within=RECOVERY_TIMEOUT)
@@ -99,11 +92,7 @@ def test_wills_stored_in_format_5_are_published_after_the_upgrade(w):
     assert clients[0].subscribe(("commands", 1)) == [1]
     connected(nodes[2], "delayed", will=last_will("will/delayed", 15), **PERSISTENT).disconnect(0x04, wait=True)
 
-    for n in nodes:
-        n.kill()
-    for n in nodes:
-        install(n, w.args.broker)
-        n.start()
-    wait_switched([n.wait_ready() for n in nodes], ports)
+    upgrade_stopped(w, nodes)
+    wait_switched(nodes, ports)
     published = dict.fromkeys(("will/clean", "will/persistent", "will/delayed"), "offline")
     retry(lambda: assert_equal(stored(nodes[0], "will/+", len(published)), published))

@@ -11,8 +11,8 @@ from clusters import STORES, wait_three_voters
 from ctl import checked_output, ctl
 from mqtt import PUBCOMP, PUBLISH, PUBREC, PUBREL
 from queues import numbers, publish_all, read_to_end, resume
-from releases import (FIFTH, FIRST, FORMAT, FORMAT_OF, PREVIOUS, SECOND, THIRD, WITHOUT_HEALTH, ctl_of, format_on_disk, install, old_cluster,
-                      release, restart_with, wait_switched)
+from releases import (ALL, FIFTH, FIRST, FORMAT, FORMAT_OF, PREVIOUS, SECOND, THIRD, WITHOUT_HEALTH, ctl_of, format_on_disk, install,
+                      old_cluster, release, restart_with, upgrade_stopped, wait_switched)
 from waiting import assert_equal, retry
 
 SLOW = slow("old releases")
@@ -115,15 +115,12 @@ def test_old_data_directory_of_the_previous_release(w):
     assert_directory_opens(w, PREVIOUS)
 
 
-def test_old_data_of_connectors_and_named_queues_reach_format_5(w):
+def test_old_data_of_connectors_and_named_queues_pass_an_upgrade(w):
     nodes, ports = old_cluster(w, commit=WITHOUT_HEALTH)
-    checked_output(ctl(w, nodes[0], "connector", "add", "hook", "http", "url=http://127.0.0.1:1/", "filter=a"))
+    checked_output(ctl_of(release(WITHOUT_HEALTH), nodes[0], "connector", "add", "hook", "http", "url=http://127.0.0.1:1/", "filter=a"))
     assert set(publish_all(connected(nodes[0]), "a", numbers(20))) == {0}
     change = "connector", "set", "hook", "url=", "urlFile=hook.url"
-    restart_with(nodes[0], w.args.broker)
-    assert "this needs all nodes upgraded" in ctl(w, nodes[0], *change)[2] and format_on_disk(nodes[0]) == 4
-    for n in nodes[1:]:
-        restart_with(n, w.args.broker)
+    upgrade_stopped(w, nodes)
     wait_switched(nodes, ports)
     checked_output(ctl(w, nodes[0], *change))
     assert api_get(ports[1], "/connector", name="hook")["queue"]["queued"] == 20
@@ -147,34 +144,42 @@ def test_old_data_of_queues_count_for_their_tenant_in_format_7(w):
     assert [away.message()[1] for _ in bodies] == bodies
 
 
-def test_old_data_of_a_cluster_of_the_first_release(w):
-    nodes = w.cluster(3, prepare=lambda n: install(n, release(FIRST)))
-    ports = [with_api(n) for n in nodes]
-    wait_three_voters(nodes, STORES[:3])
-    with fill(nodes[0]).s:
+def test_old_data_of_a_cluster_of_each_release(w):
+    for commit in ALL:
+        nodes, ports = old_cluster(w, commit=commit)
+        with fill(nodes[0]).s:
+            upgrade_stopped(w, nodes)
+        wait_switched(nodes, ports)
+        assert_complete(nodes[1], is_restored=False)
+        checked_output(ctl(w, nodes[2], "user", "add", "ann", stdin="secret\n"))  # the first release had no store for users
         for n in nodes:
             n.kill()
-    for n in nodes:
-        install(n, w.args.broker)
-        n.start()
-    wait_switched(nodes, ports)
-    assert_complete(nodes[1].wait_ready(), is_restored=False)
 
 
-def test_old_data_in_a_backup_are_restored(w):
-    for commit in SECOND, THIRD, WITHOUT_HEALTH, FIFTH, PREVIOUS:
+def assert_backups_are_restored(w, n):
+    for commit in ALL[1:]:
         old = old_node(w, commit)
         path = os.path.join(old.dir, "backup")
         with fill(old).s:
             checked_output(ctl_of(release(commit), old, "backup", path))
-        n, _ = api_node(w, data=True)
+        old.kill()
         checked_output(ctl(w, n, "--yes", "restore", path))
         assert_complete(n, is_restored=True)
 
 
+def test_old_data_in_a_backup_are_restored(w):
+    assert_backups_are_restored(w, api_node(w, data=True)[0])
+
+
+def test_old_data_in_a_backup_are_restored_into_a_cluster(w):
+    nodes = w.cluster(3, prepare=lambda n: setattr(n, "api", with_api(n)))
+    wait_three_voters(nodes)
+    assert_backups_are_restored(w, nodes[0])
+
+
 def test_old_data_format_refuses_a_new_backup(w):
     """Whichever version of bilrostctl writes and restores the backup."""
-    programs = (w.args.broker, release(THIRD))
+    programs = (w.args.broker, release(PREVIOUS))
     source, _ = api_node(w, data=True)
     nodes, _ = old_cluster(w)
     subscribed(nodes[0], "t", 1, "stays", **PERSISTENT).disconnect(wait=True)
@@ -193,14 +198,9 @@ def test_old_data_format_refuses_a_new_backup(w):
 def test_old_data_format_stays_for_a_node_that_gossip_has_forgotten(w):
     nodes, ports = old_cluster(w)
     missing = api_get(ports[2], "/status")["id"]
-    for n in nodes:
-        n.kill()
-    for n in nodes[:2]:
-        install(n, w.args.broker)
-        n.start()
-    for n in nodes[:2]:
-        n.wait_ready()
+    nodes[2].kill()
+    upgrade_stopped(w, nodes[:2])
     assert "node %s is down and may run an older version" % missing in ctl(w, nodes[0], "--json", "status")[1]
-    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[THIRD]] * 3
+    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[PREVIOUS]] * 3
     checked_output(ctl(w, nodes[0], "--yes", "cluster", "forget", missing))
     wait_switched(nodes[:2], ports[:2])

@@ -68,21 +68,6 @@ def test_one_of_two_nodes_keeps_its_vote_without_its_store(w):
     queue.read_all(leader)
 
 
-@slow("builds an old version")
-def test_damage_is_repaired_under_an_old_leader(w):
-    nodes, ports = old_cluster(w, commit=WITHOUT_HEALTH)
-    for n, port in zip(nodes, ports):
-        n.api = port
-    queue = LongQueue(nodes[0], "backend")
-    assert not queue.fill(nodes[0], 20)
-    restart_with(nodes[2], w.args.broker)
-    retry(lambda: flip_bit_of(nodes[2], queue.body(DAMAGED)[:40]))
-    code, _, err = ctl(w, nodes[2], "store", "scrub")
-    assert code == 65 and "older version" in err
-    retry(lambda: expect(store_metric(nodes[2], "snapshots_received_total")), within=2 * DEADLINE)
-    assert_serves_after_repair(nodes[2], nodes[:2], queue)
-
-
 @slow("waits for the new replica")
 def test_damage_that_a_backup_finds_is_repaired(w):
     leader, others, queue, _ = damaged_cluster(w)

@@ -9,15 +9,17 @@ from load import Publisher, Subscriber, assert_nothing_lost, wait_progress
 from logs import log_of
 from queues import numbers, publish_all, read_to_end
 from ranges import move_leaders
-from releases import FORMAT, FORMAT_OF, SECOND, THIRD, format_on_disk, install, old_cluster, release, restart_with, wait_switched
+from releases import FORMAT, FORMAT_OF, PREVIOUS, ctl_of, format_on_disk, install, old_cluster, release, restart_with, wait_switched
 from waiting import assert_equal, retry
 
 EXIT_CONFIG = 78
 RECEIVE_MAXIMUM = 0x21
+NEEDS_NEW_FORMAT = "ban", "address", "192.0.2.0/24"
 
 
-def upgrade_under_load(w, commit):
-    nodes, ports = old_cluster(w, 4, commit)
+@slow("an old release")
+def test_previous_release_is_upgraded_under_load(w):
+    nodes, ports = old_cluster(w, 4)
     nodes, ports, stranger = nodes[:3], ports[:3], nodes[3]
     for name, topic_filter in (("away", "long"), ("away-member", "$share/away/long")):
         subscribed(nodes[0], topic_filter, 1, name, **PERSISTENT).disconnect(wait=True)
@@ -25,24 +27,22 @@ def upgrade_under_load(w, commit):
     reader = Subscriber(nodes, 0, "reader", "load")
     members = [Subscriber(nodes, i, "member%d" % i, "$share/g/load") for i in (1, 2)]
     publishers = [Publisher(nodes, 1), Publisher(nodes, 2)]
-    new, old = w.args.broker, release(commit)
+    new, old = w.args.broker, release(PREVIOUS)
     for i, broker in ((1, new), (1, old), (1, new), (0, new)):  # a node can go back before the switch
         wait_progress(publishers)
         restart_with(nodes[i], broker)
     wait_progress(publishers)
-    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[commit]] * 3
-    assert "old data format: " in ctl(w, nodes[0], "status")[1]
-    for command in ("tenant", "add", "acme"), ("rebalance",), ("queue", "add", "jobs", "a"):
-        assert "needs all nodes upgraded" in ctl(w, nodes[0], *command)[2]
+    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[PREVIOUS]] * 3
+    assert "needs all nodes upgraded" in ctl(w, nodes[0], *NEEDS_NEW_FORMAT)[2]
 
     assert nodes[2].terminate() == 0
     retry(lambda: assert_equal("is down and may run an older version" in ctl(w, nodes[0], "status")[1], True))
     wait_progress(publishers)
-    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[commit]] * 3
+    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[PREVIOUS]] * 3
     install(nodes[2], new)
     nodes[2].start().wait_ready()
     wait_switched(nodes, ports)
-    assert_equal(ctl(w, nodes[0], "tenant", "add", "acme")[0], 0)
+    assert_equal(ctl(w, nodes[0], *NEEDS_NEW_FORMAT)[0], 0)
     wait_progress(publishers)
     for p in publishers:
         p.end()
@@ -67,16 +67,6 @@ def upgrade_under_load(w, commit):
 
 
 @slow("an old release")
-def test_second_release_is_upgraded_under_load(w):
-    upgrade_under_load(w, SECOND)
-
-
-@slow("an old release")
-def test_third_release_is_upgraded_under_load(w):
-    upgrade_under_load(w, THIRD)
-
-
-@slow("an old release")
 def test_groups_work_between_nodes_of_two_releases(w):
     """A member at a node of one release gets a backlog and live messages from a leader of the other one."""
     nodes, ports = old_cluster(w)
@@ -94,11 +84,14 @@ def test_groups_work_between_nodes_of_two_releases(w):
 
 
 @slow("an old release")
-def test_new_node_follows_the_third_release_to_its_format(w):
-    nodes, ports = old_cluster(w, 4)
+def test_new_nodes_of_both_releases_join_in_the_old_format(w):
+    nodes, ports = old_cluster(w, 5)
     install(nodes[3], w.args.broker)
     nodes[3].start().wait_ready()
-    wait_switched(nodes, ports, FORMAT_OF[THIRD])
+    restart_with(nodes[0], w.args.broker)  # the only seed
+    nodes[4].start().wait_ready()
+    wait_switched(nodes, ports, FORMAT_OF[PREVIOUS])
+    retry(lambda: assert_equal(ctl_of(release(PREVIOUS), nodes[4], "status")[1].count(" ready "), 5))
 
 
 def test_new_cluster_has_switched_before_it_serves(w):

@@ -1,5 +1,5 @@
 #!/bin/bash
-# a cluster of an older release is upgraded under load, one host after the other; one host goes back; the data format switches
+# a cluster of an older release is upgraded under load, one host after the other; the format is held; one host goes back; the format switches
 if [ -z "$released" ]; then
     echo "SKIP the older release needs a clone with the whole history of git"
     return
@@ -35,21 +35,25 @@ check "h1 runs it when the package manager ends" runs h1 "$version"
 check "status shows which host is upgraded" soon 30 on h1 "bilrostctl status | grep -c ' $old\$' | grep -x 2 &&
     bilrostctl status | grep ' [0-9a-f]\{8\} *$version\$'"
 check "so does the status of the older version" on h2 "bilrostctl status | grep -F $version"
-check "a command that needs all nodes upgraded names the other two" on h1 "bilrostctl user generate after 2>&1 |
+check "a command that needs all nodes upgraded names the other two" on h1 "bilrostctl ban address 192.0.2.0/24 2>&1 |
     grep 'needs all nodes upgraded.*$(address_of h2), $old.*$(address_of h3), $old'"
-check "h1 goes back to $old" install_released h1
-check "h1 runs it" soon 60 runs h1 "$old"
-for h in h1 h2 h3; do
+check "the format is held" on h1 'bilrostctl format hold'
+for h in h2 h3; do
     check "$h: upgraded" upgrade $h
     check "$h runs $version" runs $h "$version"
     check "$h: bilrost-setup check allows the next host" soon 60 on $h 'bilrost-setup check'
 done
+check "status shows the hold" on h3 "bilrostctl status | grep 'is held'"
+check "h1 goes back to $old" install_released h1
+check "h1 runs it" soon 60 runs h1 "$old"
+check "h1 is upgraded again" upgrade h1
+check "the format is released" on h1 'bilrostctl --yes format release'
 format=$(sed -n 's/^#define ENGINE_DIR_FORMAT \([0-9]*\)u$/\1/p' src/base-kv/engine/dir.h)
 for h in h1 h2 h3; do check "$h has switched the data format" soon 60 on $h "grep -x 'bilrost-data $format' /var/lib/bilrost/FORMAT"; done
 check "the load has lasted until now, and ends" kill "$(cat "$work/released1.pid")" "$(cat "$work/released2.pid")"
 for qos in 1 2; do check "QoS $qos: no acknowledged message was lost" bench_good "released$qos"; show; done
 check "the user and the retained message are there" on h3 'bilrostctl user show before && bilrostctl retain lab/before | grep lab/before'
-check "the refused command works now" on h1 'bilrostctl user generate after'
+check "the refused command works now" on h1 'bilrostctl ban address 192.0.2.0/24'
 check "the package has the list of changes" on h1 "grep -x '## ${version%%[~+]*}' /usr/share/doc/bilrost/CHANGELOG.md"
 
 before=$(main_pid h1)
