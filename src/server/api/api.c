@@ -68,8 +68,7 @@ static void on_request(void *arg, struct http_request *http)
         api_reply_text(req, 403, "the role of this token does not allow that");
     } else if (fault) {
         api_reply_text(req, 400, fault);
-    } else if (api_params_check(req) && (is_open || api_scope_check(req)) &&
-               api_route_check_versions(req)) {
+    } else if (api_params_check(req) && (is_open || api_scope_check(req))) {
         warn_about_unknown_tenant(req);
         r->fn(req);
     }

@@ -34,57 +34,6 @@ const struct api_route *api_route_find(struct str method, struct str path)
     return NULL;
 }
 
-/* Other routes work beside all releases, or their need depends on the request. */
-static const struct {
-    void (*fn)(struct api_request *req);
-    enum format_feature need;
-} needs[] = {
-    {api_users, FORMAT_CAN_ACCOUNTS},
-    {api_user_find, FORMAT_CAN_ACCOUNTS},
-    {api_user_put, FORMAT_CAN_ACCOUNTS},
-    {api_user_rules_put, FORMAT_CAN_ACCOUNTS},
-    {api_user_delete, FORMAT_CAN_ACCOUNTS},
-    {api_roles, FORMAT_CAN_ACCOUNTS},
-    {api_role_find, FORMAT_CAN_ACCOUNTS},
-    {api_role_put, FORMAT_CAN_ACCOUNTS},
-    {api_role_networks_put, FORMAT_CAN_IDENTITIES},
-    {api_role_delete, FORMAT_CAN_ACCOUNTS},
-    {api_bans, FORMAT_CAN_ACCOUNTS},
-    {api_ban, FORMAT_CAN_ACCOUNTS},
-    {api_unban, FORMAT_CAN_ACCOUNTS},
-    {api_backup_take, FORMAT_CAN_BACKUPS},
-    {api_backup_read, FORMAT_CAN_BACKUPS},
-    {api_backup_renew, FORMAT_CAN_BACKUPS},
-    {api_backup_end, FORMAT_CAN_BACKUPS},
-    {api_restore_begin, FORMAT_CAN_BACKUPS},
-    {api_tenant_put, FORMAT_CAN_TENANTS},
-    {api_tenant_delete, FORMAT_CAN_TENANTS},
-    {api_session_absent, FORMAT_CAN_PRESENCE},
-    {api_inbox_release, FORMAT_CAN_BOUND_SESSIONS},
-    {api_rebalance, FORMAT_CAN_CLIENT_MOVES},
-    {api_queue_purge, FORMAT_CAN_LONG_QUEUES},
-    {api_named_queue_put, FORMAT_CAN_NAMED_QUEUES},
-    {api_named_queue, FORMAT_CAN_NAMED_QUEUES},
-    {api_named_queue_delete, FORMAT_CAN_NAMED_QUEUES},
-    {api_named_queue_rewind, FORMAT_CAN_NAMED_QUEUES},
-    {api_named_queue_skip, FORMAT_CAN_MESSAGE_REMOVAL},
-    {api_dead_letters_retry, FORMAT_CAN_MESSAGE_REMOVAL},
-    {api_connectors, FORMAT_CAN_CONNECTORS},
-    {api_connector, FORMAT_CAN_CONNECTORS},
-    {api_connector_put, FORMAT_CAN_CONNECTORS},
-    {api_connector_delete, FORMAT_CAN_CONNECTORS},
-    {api_connector_preview, FORMAT_CAN_CONNECTORS},
-    {api_connector_test, FORMAT_CAN_CONNECTORS},
-};
-
-bool api_route_check_versions(struct api_request *req)
-{
-    for (size_t i = 0; i < countof(needs); i++)
-        if (needs[i].fn == req->route->fn)
-            return api_require_upgraded(req, needs[i].need);
-    return true;
-}
-
 /* When a required header is missing, sends a 400 and returns false. */
 static bool check_required(struct api_request *req)
 {

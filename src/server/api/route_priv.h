@@ -14,8 +14,5 @@ const struct api_route *api_route_find(struct str method, struct str path);
  * sends a 400 and returns false. */
 must_use bool api_params_check(struct api_request *req);
 
-/* If the route needs all nodes upgraded and they are not, sends a 409 and returns false. */
-must_use bool api_route_check_versions(struct api_request *req);
-
 /* scope.c: sends a 403 and returns false if the operator of one tenant may not make this request. */
 must_use bool api_scope_check(struct api_request *req);

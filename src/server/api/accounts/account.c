@@ -10,7 +10,6 @@
 #include "base/mem.h"
 #include "base/text.h"
 #include "codec/json_schema.h"
-#include "crypto/foreign_hash.h"
 #include "crypto/generated.h"
 #include "crypto/password.h"
 #include "crypto/successor.h"
@@ -499,22 +498,12 @@ static struct codec_json *parse_rules(struct api_request *req, bool has_networks
     return j;
 }
 
-/* Returns false after it has refused a hash that the older nodes would not handle. */
-static bool require_format_for_hash(struct api_request *req, struct str hash)
-{
-    if (crypto_generated_is_hash(hash))
-        return api_require_upgraded(req, FORMAT_CAN_GENERATED_PASSWORDS);
-    return !crypto_foreign_is_hash(hash) || api_require_upgraded(req, FORMAT_CAN_FOREIGN_HASHES);
-}
-
 void api_user_put(struct api_request *req)
 {
     struct codec_json *patch = parse_patch(req);
     struct str tenant = codec_json_text(codec_json_get(patch, "tenant"));
     if (tenant.n && !api_tenant_find(req->api, tenant)) {
         api_reply_text(req, 400, "there is no such tenant");
-        codec_json_free(patch);
-    } else if (!require_format_for_hash(req, codec_json_text(codec_json_get(patch, "password")))) {
         codec_json_free(patch);
     } else if (patch) {
         change_start(req, ACCOUNTS_USER, api_param(req, "user_id"), patch);
@@ -544,6 +533,9 @@ void api_role_put(struct api_request *req)
 
 void api_role_networks_put(struct api_request *req)
 {
+    if (!api_require_upgraded(req, FORMAT_CAN_IDENTITIES))
+        return;
+
     struct buf b = {0};
     buf_put_u8(&b, '{');
     put_networks(req, &b);

@@ -3,7 +3,6 @@
  * A change reads the record of the tenant, merges the request into it, and writes it if it is still
  * the one that was read.  The response waits until the live nodes apply the change, so the next
  * command or login may go to any node. */
-#include <ctype.h>
 
 #include "api/accounts/accounts_priv.h"
 #include "api/peer/peer_priv.h"
@@ -212,19 +211,13 @@ static void change_begin(struct api_request *req, struct codec_json *patch)
     record_read(&c->record);
 }
 
-/* Refuses the request if an older node would ignore one of its keys. */
+/* Refuses the request if a node of 0.3.0 would ignore one of its keys. */
 static bool require_known_keys(struct api_request *req, const struct codec_json *patch)
 {
     static const struct {
         const char *key;
         enum format_feature need;
     } later[] = {
-        {"QueueGrantRequired", FORMAT_CAN_QUEUE_GRANTS},
-        {"RefuseConnectWhenUnavailable", FORMAT_CAN_LIBRARY_SETTINGS},
-        {"PersistentTopicAlias", FORMAT_CAN_LIBRARY_SETTINGS},
-        {"CopyPerSubscription", FORMAT_CAN_SUBSCRIPTION_COPIES},
-        {"SessionBoundToUser", FORMAT_CAN_BOUND_SESSIONS},
-        {"SessionPerUser", FORMAT_CAN_BIFROMQ_NAMES},
         {"maxStoredBytes", FORMAT_CAN_TENANT_SHARES},
         {"ClientIdEqualsUser", FORMAT_CAN_IDENTITIES},
         {"ClientIdBeginsWithUser", FORMAT_CAN_IDENTITIES},
@@ -239,19 +232,11 @@ static bool require_known_keys(struct api_request *req, const struct codec_json 
     return true;
 }
 
-/* Older nodes know only the names that a section of their configuration can have. */
-static bool require_known_name(struct api_request *req)
-{
-    struct str name = api_param(req, "tenant_id");
-    bool is_known = isalpha((uint8_t)name.p[0]) && !strpbrk(name.p, ".@");
-    return is_known || api_require_upgraded(req, FORMAT_CAN_BIFROMQ_NAMES);
-}
-
 void api_tenant_put(struct api_request *req)
 {
     if (!api_require_known_standing(req) ||
         !api_require_word(req, "create", "true if-missing false") ||
-        !api_require_word(req, "replace", "true false") || !require_known_name(req))
+        !api_require_word(req, "replace", "true false"))
         return;
     struct codec_json *patch =
         api_has_json_body(req) ? api_body_parse(req, CODEC_JSON_OBJECT) : api_json_parse(STR("{}"));

@@ -359,7 +359,7 @@ static bool check_topic(struct api_request *req, struct str topic)
         api_reply_text(req, 400, "topic must be the topic of a message, without + and #");
         return false;
     }
-    return api_require_upgraded(req, FORMAT_CAN_SUBSCRIBER_SEARCH);
+    return true;
 }
 
 void api_sub_list(struct api_request *req)

@@ -7,9 +7,9 @@
  * The settings are rows as well: the traffic rules, the rules of the balancers, and whether the
  * cluster keeps the defaults of an older version.
  *
- * A backup in data format 3 or later has one more store, without rows.  Every version of
- * bilrostctl copies its name and asks the cluster for it, so older nodes refuse the restore before
- * anything is changed. */
+ * A backup has one more store, without rows, whose name marks the data format.  Every version of
+ * bilrostctl copies that name and asks the cluster for it, so a node that lacks the format refuses the
+ * restore before anything is changed.  Backups of format 1 have no mark. */
 #include <stdio.h>
 
 #include "api/cluster/cluster_priv.h"
@@ -72,7 +72,7 @@ static void reply_backup_outcome(struct api_request *req, enum outcome o)
             "another backup, a restore or a change of ranges is running, or this backup has "
             "ended: try again");
     else if (o == OUTCOME_E_INVALID)
-        api_reply_old_nodes(req, FORMAT_CAN_BACKUPS);
+        api_reply_text(req, 409, "a range refuses this request as invalid");
     else
         api_reply_text(req, 503, "a range does not answer: see bilrostctl status");
 }
@@ -107,8 +107,7 @@ void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b)
     api_put_key(b, "ranges");
     buf_put_str(b, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
     unsigned format = api->conf.data_format->recorded; /* another node may write it already */
-    if (format >= FORMAT_RECORDED)
-        buf_printf(b, ",{\"store\":\"" FORMAT_MARK "%u\",\"id\":\"all\"}", format);
+    buf_printf(b, ",{\"store\":\"" FORMAT_MARK "%u\",\"id\":\"all\"}", format);
 }
 
 static void range_open(const char *store, const struct kv_range_id *id, struct buf *b)

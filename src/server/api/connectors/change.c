@@ -47,10 +47,8 @@ static void queue_declare(struct change *c, void (*done)(void *arg, int status, 
 {
     struct definition_connector connector;
     struct buf patch = {0}, dead_topic = {0};
-    bool has_revision =
-        stores_can(api_stores_client(c->record.request->api), FORMAT_CAN_CONNECTOR_EDITS);
     definition_connector_init(&connector, buf_str(&c->definition));
-    definition_connector_queue_put(&connector, has_revision, &patch);
+    definition_connector_queue_put(&connector, /*has_revision=*/true, &patch);
     definition_dead_topic_put(&dead_topic, connector.dead_letter_topic, str_of(c->queue));
     api_queue_change(c->record.request,
                      &(struct api_queue_change){.tenant = connector.tenant,
@@ -112,12 +110,7 @@ static void definition_store(struct change *c, struct str old)
     definition_put_without_secrets(&c->record.request->audit_values, c->record.patch);
     c->record.request->is_unchanged = str_eq(old, buf_str(&c->definition));
     definition_connector_init(&connector, buf_str(&c->definition));
-    if (definition_connector_has_format_6_key(connector.json) &&
-        !api_require_upgraded(c->record.request, FORMAT_CAN_CONNECTOR_LIMITS)) {
-        change_release(c);
-        api_record_change_free(&c->record);
-    } else if (!definition_connector_queue_merge(&connector, str_of(c->queue), STR(""), &queue,
-                                                 error)) {
+    if (!definition_connector_queue_merge(&connector, str_of(c->queue), STR(""), &queue, error)) {
         change_end(c, 400, error);
     } else if (c->record.must_be_new) {
         queue_declare(c, record_write);
@@ -199,19 +192,16 @@ static void change_begin(struct api_request *req, struct codec_json *patch)
     stores_accounts_list(api_stores_client(req->api), &page, on_read, c);
 }
 
-/* An older node would drop a later key with its next edit. */
 void api_connector_put(struct api_request *req)
 {
     if (!api_require_word(req, "create", "true if-missing false"))
         return;
     struct codec_json *patch = api_body_parse(req, CODEC_JSON_OBJECT);
-    if (patch)
-        api_advise_on_named_user(req, codec_json_text(codec_json_get(patch, "localUser")));
-    if (definition_connector_has_later_key(patch) &&
-        !api_require_upgraded(req, FORMAT_CAN_CONNECTOR_EDITS))
-        codec_json_free(patch);
-    else if (patch)
-        change_begin(req, patch);
+    if (!patch)
+        return;
+
+    api_advise_on_named_user(req, codec_json_text(codec_json_get(patch, "localUser")));
+    change_begin(req, patch);
 }
 
 void api_connector_delete(struct api_request *req)

@@ -1,4 +1,4 @@
-/* Refuses a request while nodes of older releases cannot take part in it, and names them.
+/* Refuses a request while the cluster keeps the previous data format, and names the nodes that need it.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "api/core/core_priv.h"
 #include "base/mem.h"
@@ -6,19 +6,13 @@
 #include "cluster/cluster.h"
 #include "kv/kv.h"
 
-/* A node that is down delays the switch of the data format, but nothing else. */
-static bool depends_on_format(enum format_feature need)
-{
-    return format_needs[need].format >= FORMAT_RECORDED;
-}
-
+/* A node that is down delays the switch of the data format too, unless it is gone for good. */
 static bool is_too_old(const struct cluster_view *v, const struct cluster_member *m,
                        enum format_feature need)
 {
     if (m->version_max >= format_needs[need].protocol)
         return false;
-    return cluster_is_live(v, &m->uuid, /*epoch=*/0) ||
-           (depends_on_format(need) && !api_node_is_gone(v, m));
+    return cluster_is_live(v, &m->uuid, /*epoch=*/0) || !api_node_is_gone(v, m);
 }
 
 static void put_old_nodes(const struct api *api, enum format_feature need, struct buf *out)
@@ -36,7 +30,7 @@ static void put_old_nodes(const struct api *api, enum format_feature need, struc
     }
     mem_free(all);
     /* Gossip forgets dead members when all nodes restart. */
-    if (depends_on_format(need) && !uuid_is_zero(awaited) && !cluster_member_find(v, awaited)) {
+    if (!uuid_is_zero(awaited) && !cluster_member_find(v, awaited)) {
         uuid_format(awaited, name);
         buf_printf(out, "%s%s (down)", out->n ? ", " : "", name);
     }
@@ -64,21 +58,9 @@ void api_reply_old_nodes(struct api_request *req, enum format_feature need)
     buf_deinit(&text);
 }
 
-static bool is_met(const struct api *api, enum format_feature need)
-{
-    const struct cluster_view *v = api->conf.cluster_view;
-    const struct cluster_member *m;
-    if (depends_on_format(need))
-        return api->conf.data_format->in_use >= format_needs[need].format;
-    for (size_t i = 0; v && (m = cluster_member_at(v, i)); i++)
-        if (is_too_old(v, m, need))
-            return false;
-    return true;
-}
-
 bool api_require_upgraded(struct api_request *req, enum format_feature need)
 {
-    if (is_met(req->api, need))
+    if (req->api->conf.data_format->in_use >= format_needs[need].format)
         return true;
     api_reply_old_nodes(req, need);
     return false;

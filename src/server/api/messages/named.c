@@ -145,11 +145,6 @@ void api_named_queue_put(struct api_request *req)
                        "and revision");
         return;
     }
-    if (str_eq(codec_json_text(codec_json_get(patch, "whenFull")), STR("wait")) &&
-        !api_require_upgraded(req, FORMAT_CAN_WAITING_QUEUES)) {
-        codec_json_free(patch);
-        return;
-    }
     req->is_unchanged = true; /* until the definitions are compared */
     api_queue_change(req, &(struct api_queue_change){.tenant = tenant,
                                                      .name = name,
