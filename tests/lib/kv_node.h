@@ -26,7 +26,7 @@ struct kv_node_conf {
     unsigned voter_count;
     int learner_count;
     bool has_safe_time, is_one_loop;
-    uint16_t second_protocol; /* a second store for nodes with this protocol version; 0: none */
+    bool has_second_store; /* one that the data may lack */
     const struct log *log;
 };
 
@@ -107,7 +107,7 @@ static inline void kv_node_open(struct kv_node *n, const struct kv_node_conf *c)
     must(kv_store_add(n->kv, &store, &n->store) == 0);
     struct kv_store_conf second = store;
     second.name = "second.store";
-    second.protocol = c->second_protocol;
-    must(c->second_protocol == 0 || kv_store_add(n->kv, &second, &n->second_store) == 0);
+    second.may_be_missing = true;
+    must(!c->has_second_store || kv_store_add(n->kv, &second, &n->second_store) == 0);
     must(kv_start(n->kv) == 0);
 }

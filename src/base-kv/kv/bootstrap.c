@@ -5,9 +5,8 @@
  * The store's group is written to the log before anything else.
  * 2. The bootstrap node creates all stores of a new cluster after it has joined. Each node tells in
  * a row whether it may be this node. Of several that may, the one with the lowest UUID is.
- * 3. A store that came with a later version of the program is created when every live node knows
- * it, by the node that has led the first store for a while. All members that could have created it
- * must be alive, so that two nodes do not create the same store. */
+ * 3. The data of an early release may lack a store. The node that has led the first store for a
+ * while creates it. All members must be alive, so that two nodes do not create the same store. */
 #include "kv/bootstrap.h"
 #include "alarm/alarm.h"
 #include "kv/host_priv.h"
@@ -61,7 +60,7 @@ static bool has_lower_founder(const struct kv_loop *l)
     return false;
 }
 
-/* Nodes of older versions have no row, and may be founders. */
+/* A node whose row has not arrived yet may be a founder. */
 static bool may_have_founder(const struct kv_loop *l)
 {
     const struct cluster_member *m;
@@ -99,7 +98,7 @@ bool kv_bootstrap_is_blocked(const struct kv *kv)
 bool kv_bootstrap_is_done(struct kv *kv)
 {
     for (unsigned i = 0; i < kv->store_count; i++)
-        if (kv->store[i]->conf.protocol == 0 && !is_store_known(&kv->loop[0], kv->store[i]))
+        if (!kv->store[i]->conf.may_be_missing && !is_store_known(&kv->loop[0], kv->store[i]))
             return false;
     return true;
 }
@@ -146,24 +145,10 @@ static bool poll_may_bootstrap(struct kv_loop *l, usec_t now)
     return now >= l->bootstrap.joined_at + GRACE_USEC;
 }
 
-/* True if every live member knows the stores of this protocol version. */
-static bool all_nodes_support(const struct kv_loop *l, uint16_t protocol)
-{
-    const struct cluster_member *m;
-    for (size_t i = 0; l->cluster_view && (m = cluster_member_at(l->cluster_view, i)); i++)
-        if (m->version_max < protocol && cluster_is_live(l->cluster_view, &m->uuid, /*epoch=*/0))
-            return false;
-    return true;
-}
-
 /* True for a member that may have created a store and cannot tell this node about it now. */
-static bool may_hide_store(const struct kv *kv, const struct cluster_member *m)
+static bool may_hide_store(const struct cluster_member *m)
 {
-    bool is_unreachable = m->state == CLUSTER_ST_SUSPECT || m->state == CLUSTER_ST_DEAD;
-    for (unsigned i = 0; i < kv->store_count && is_unreachable; i++)
-        if (kv->store[i]->conf.protocol > 0 && m->version_max >= kv->store[i]->conf.protocol)
-            return true;
-    return false;
+    return m->state == CLUSTER_ST_SUSPECT || m->state == CLUSTER_ST_DEAD;
 }
 
 /* True if this node has led the first range of the first store for CONTACT_GOSSIP_USEC, while no node that
@@ -175,7 +160,7 @@ static bool poll_may_add_stores(struct kv_loop *l, usec_t now)
     const struct cluster_member *m;
     bool is_leader = first && uuid_eq(&first->leader, &l->kv->conf.node);
     for (size_t i = 0; is_leader && (m = cluster_member_at(l->cluster_view, i)); i++)
-        is_leader = !may_hide_store(l->kv, m);
+        is_leader = !may_hide_store(m);
     l->bootstrap.leads_at = !is_leader ? 0 : l->bootstrap.leads_at ? l->bootstrap.leads_at : now;
     return is_leader && now >= l->bootstrap.leads_at + CONTACT_GOSSIP_USEC;
 }
@@ -195,12 +180,11 @@ void kv_bootstrap_stores(struct kv_loop *l)
         struct kv_store *s = kv->store[i];
         unsigned shard = s->conf.is_one_loop ? kv_shard_of(s, 0) : i;
         bool as_bootstrap_node =
-            may_bootstrap && (is_new_cluster || s->conf.protocol == 0 || !l->cluster_view);
+            may_bootstrap && (is_new_cluster || !s->conf.may_be_missing || !l->cluster_view);
         if (shard % kv->loop_count != l->index || s->is_created ||
             (!as_bootstrap_node && !as_leader))
             continue;
-        if (is_store_known(l, s) || (s->conf.protocol == 0 && !as_bootstrap_node) ||
-            !all_nodes_support(l, s->conf.protocol))
+        if (is_store_known(l, s) || (!s->conf.may_be_missing && !as_bootstrap_node))
             continue;
         /* Choose an epoch that places the first range on this loop. Nodes that found a store in
          * the same millisecond must not get the same one. */

@@ -36,7 +36,6 @@ uint64_t kv_founding_served(const struct kv *kv);
 enum kv_founding_result {
     KV_FOUNDING_OK,
     KV_FOUNDING_E_UNKNOWN,     /* one of the foundings does not exist */
-    KV_FOUNDING_E_OLD_NODE,    /* a node has an older version */
     KV_FOUNDING_E_ENTANGLED,   /* the foundings share a store, or the survivor lacks one */
     KV_FOUNDING_E_BUSY,        /* a restore, a merge or another removal is running */
     KV_FOUNDING_E_NOT_SEALED,  /* the seal has ended */

@@ -168,8 +168,6 @@ struct kv_store_conf {
     int learner_count;    /* wanted number of learners; -1: one on every other live node */
     uint64_t split_bytes; /* a range that is larger than this is split; 0: never split by size */
     bool is_sharded;      /* by default, RangeSplitBalancer uses its own policy for this store */
-    /* While this is true, older nodes may be members, and that policy waits. May be NULL. */
-    const _Atomic bool *is_upgrading;
     /* While true, large values are kept beside LevelDB. That suits rows that a start does not read. NULL: never. */
     const _Atomic bool *has_value_files;
     uint32_t value_bytes_min; /* both as in engine/state.h */
@@ -178,9 +176,9 @@ struct kv_store_conf {
      * local machines has applied it. This costs one ReadIndex to each leader 20 times a second, or
      * 3 times when idle. */
     bool has_safe_time;
-    /* Protocol version of the nodes that know this store (cluster_member.version_max). An existing
-     * cluster gets the store when all live nodes have this version. 0: every node knows it. */
-    uint16_t protocol;
+    /* The data of an early release may lack this store. The cluster is ready without it, and adds it
+     * (bootstrap.c). */
+    bool may_be_missing;
     /* All ranges of the store are on one loop of a node, so that data shared by their machines has
      * one writer. */
     bool is_one_loop;
@@ -319,7 +317,6 @@ enum kv_rule_outcome {
     KV_RULE_E_UNKNOWN = 1, /* no balancer has this name */
     KV_RULE_E_BAD,         /* the rules are refused; out_why contains the reason */
     KV_RULE_E_NO_CLUSTER,  /* this node has no cluster that could store rules */
-    KV_RULE_E_OLD_NODE,    /* the balancers of an older node would undo the work of this one */
 };
 #define KV_RULE_WHY_MAX 240
 

@@ -36,7 +36,7 @@ static bool all_ranges_have_leaders(struct kv_loop *l)
     for (unsigned i = 0; i < l->kv->store_count; i++) {
         const struct kv_store *s = l->kv->store[i];
         const struct kv_client *c = s->home[l->index].client;
-        if (s->conf.protocol > 0 && !kv_client_route_at(c, 0))
+        if (s->conf.may_be_missing && !kv_client_route_at(c, 0))
             continue; /* the cluster does not have this store yet (bootstrap.c) */
         if (!kv_client_covers_all_keys(c, has_live_leader, l))
             return false;

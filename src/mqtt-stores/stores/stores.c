@@ -189,7 +189,6 @@ static int tables_open(struct stores *s)
                                 .ops = inbox_machine(),
                                 .machine_conf = &s->inbox,
                                 .is_sharded = true,
-                                .is_upgrading = &s->has_coarse_splits,
                                 .has_value_files = &s->has_value_files,
                                 .host = {.arg = s,
                                          .effect = stores_push_effect,
@@ -202,7 +201,6 @@ static int tables_open(struct stores *s)
                                  .ops = retain_machine(),
                                  .machine_conf = (void *)(uintptr_t)&retain,
                                  .is_sharded = true,
-                                 .is_upgrading = &s->has_coarse_splits,
                                  .has_value_files = &s->has_retained_value_files,
                                  .value_bytes_min = RETAINED_VALUE_BYTES_MIN,
                                  .compresses_values = true,
@@ -213,7 +211,7 @@ static int tables_open(struct stores *s)
                                    .ops = accounts_machine(),
                                    .machine_conf = stores_accounts_machine_conf(s),
                                    .learner_count = -1,
-                                   .protocol = (uint16_t)format_needs[FORMAT_CAN_ACCOUNTS].protocol,
+                                   .may_be_missing = true,
                                    .is_one_loop = true}, /* the index has one writer */
     };
     for (enum stores_table t = 0; t < STORES_TABLE_COUNT; t++) {

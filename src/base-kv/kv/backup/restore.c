@@ -3,8 +3,7 @@
  *
  * 1. From BEGIN to END, the range accepts only rows of this restore (range/range.c). So all replicas
  * have the same rows at the end, although their state machines still have the former state.
- * 2. BEGIN gives the replica a new space. END loads the machine from its rows, as after a snapshot.
- * 3. A node of an older version does not know these entries. The caller checks that there is none. */
+ * 2. BEGIN gives the replica a new space. END loads the machine from its rows, as after a snapshot. */
 #include "kv/backup/backup_priv.h"
 #include "kv_client/copy.h"
 

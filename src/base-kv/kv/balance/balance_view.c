@@ -173,8 +173,6 @@ static void view_complete(struct kv_balance_view *v, struct kv_home *h)
     };
     add_room(h, v);
     kv_rule_of(l, h->store, &v->view.rule);
-    if (h->store->conf.is_upgrading && atomic_load(h->store->conf.is_upgrading))
-        v->view.rule.is_automatic = false;
 }
 
 bool kv_balance_view_init(struct kv_balance_view *v, struct kv_home *h)

@@ -142,9 +142,7 @@ static int check_enabling(const struct kv_home *h, const struct kv_custom *c,
                  STR_ARG(rival));
         return KV_RULE_E_BAD;
     }
-    return !cluster_all_know(h->loop->cluster_view, FORMAT_CAN_CUSTOM_BALANCERS)
-               ? KV_RULE_E_OLD_NODE
-               : 0;
+    return 0;
 }
 
 static int custom_row_put(struct kv_home *h, const struct kv_custom *c,
@@ -215,12 +213,6 @@ static int predefined_row_put(struct kv_home *h, const struct kv_rule_change *ch
         return KV_RULE_E_BAD;
     if (r.is_off[k] && is_always_on(k)) {
         snprintf(out_why, KV_RULE_WHY_MAX, "%s cannot be disabled", balance_name(k));
-        return KV_RULE_E_BAD;
-    }
-    bool has_later_rule = k == BALANCE_SPLIT && r.replica_max > 0;
-    if (has_later_rule && !cluster_all_know(h->loop->cluster_view, FORMAT_CAN_BIFROMQ_NAMES)) {
-        snprintf(out_why, KV_RULE_WHY_MAX,
-                 "this needs all nodes upgraded, as older ones lack maxRangesPerStore");
         return KV_RULE_E_BAD;
     }
 

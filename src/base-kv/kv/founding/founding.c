@@ -8,9 +8,7 @@
  *
  * 1. A node serves the founding of its own replicas, unless an older one has items. So the clients
  * of an empty founding never hide data, and all nodes act as one broker if both have data.
- * 2. The choice only routes calls. The seals alone keep a removal from losing data (removal.c).
- * 3. Nodes of older versions use the oldest epoch of each store, and cannot count items. So a node does
- * the same beside them. */
+ * 2. The choice only routes calls. The seals alone keep a removal from losing data (removal.c). */
 #include "base/hex.h"
 #include "kv/founding/founding_priv.h"
 #include "kv/replica/meta_priv.h"
@@ -286,17 +284,15 @@ static uint64_t local_epoch(const struct kv_loop *l, unsigned store)
 static void serve(struct kv_loop *l, const struct kv_foundings *all)
 {
     const struct kv_founding *own;
-    bool has_old_node =
-        cluster_is_joined(l->cluster_view) && !cluster_all_know(l->cluster_view, FORMAT_CAN_SEALS);
     bool is_recorded = find_own(l, all, &own);
-    const struct kv_founding *f = is_recorded && !has_old_node ? choose(all, own) : NULL;
+    const struct kv_founding *f = is_recorded ? choose(all, own) : NULL;
     size_t present_count = 0;
     for (size_t i = 0; i < all->count; i++)
         present_count += all->at[i].is_present;
     for (unsigned i = 0; i < l->kv->store_count; i++) {
         uint64_t epoch = f ? f->store[i].epoch : 0;
         /* A new founding can meet an older one before its row is written. */
-        if (!is_recorded && !has_old_node)
+        if (!is_recorded)
             epoch = local_epoch(l, i);
         /* A store that was lost on all nodes is created again, with another epoch. */
         bool is_lost = present_count == 1 && !has_route(l, i, epoch);

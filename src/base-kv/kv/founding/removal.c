@@ -229,8 +229,8 @@ static enum kv_founding_result check_removal(const struct kv_loop *l,
 {
     if (!survivor || survivor == f || !kv_founding_is_active(survivor))
         return KV_FOUNDING_E_UNKNOWN;
-    if (!cluster_all_know(l->cluster_view, FORMAT_CAN_SEALS))
-        return KV_FOUNDING_E_OLD_NODE;
+    if (!cluster_is_joined(l->cluster_view))
+        return KV_FOUNDING_E_UNAVAILABLE;
     for (unsigned i = 0; i < f->store_count; i++) {
         uint64_t epoch = f->store[i].epoch;
         if (epoch != 0 && survivor->store[i].epoch == 0)

@@ -153,10 +153,7 @@ static void reply_result(void *arg, const struct kv_founding_reply *reply)
         [KV_FOUNDING_E_UNAVAILABLE] = {503, "a range does not answer: see bilrostctl status, then "
                                             "begin again"},
     };
-    if (reply->result == KV_FOUNDING_E_OLD_NODE)
-        api_reply_old_nodes(arg, FORMAT_CAN_SEALS);
-    else
-        api_reply_text(arg, row[reply->result].status, row[reply->result].text);
+    api_reply_text(arg, row[reply->result].status, row[reply->result].text);
 }
 
 static bool read_id(struct api_request *req, const char *name, uint64_t *out)

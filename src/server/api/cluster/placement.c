@@ -34,9 +34,6 @@ void api_reply_rule_error(struct api_request *req, int outcome, const char *why)
     case KV_RULE_E_BAD:
         api_reply_text(req, 409, why);
         break;
-    case KV_RULE_E_OLD_NODE:
-        api_reply_old_nodes(req, FORMAT_CAN_CUSTOM_BALANCERS);
-        break;
     case KV_RULE_E_NO_CLUSTER:
         api_reply_text(req, 409, "this node is not part of a cluster: nothing is balanced");
         break;

@@ -58,7 +58,7 @@ static void on_timer(void *arg, usec_t now)
     net_timer_set(c->node.loop[0], &c->timer, now + 50 * USEC_MSEC);
 }
 
-static void child_run(struct shared *s, unsigned index, const char *dir, uint16_t second_protocol)
+static void child_run(struct shared *s, unsigned index, const char *dir, bool has_second_store)
 {
     struct child *c = mem_new(sizeof *c);
     c->shared = s;
@@ -69,7 +69,7 @@ static void child_run(struct shared *s, unsigned index, const char *dir, uint16_
                                                   .loop_count = KV_NODE_LOOPS,
                                                   .port = s->port,
                                                   .voter_count = 3,
-                                                  .second_protocol = second_protocol});
+                                                  .has_second_store = has_second_store});
     net_timer_init(&c->timer, on_timer, c);
     net_timer_set(c->node.loop[0], &c->timer, net_loop_now(c->node.loop[0]) + 1);
     for (unsigned i = 1; i < KV_NODE_LOOPS; i++)
@@ -84,16 +84,13 @@ static void stop(struct cluster_of_three *t, unsigned i)
     waitpid(t->pid[i], NULL, 0);
 }
 
-/* Starts a node with or without the second store; stops it first. */
-static void start(struct cluster_of_three *t, unsigned i, uint16_t second_protocol)
+static void start(struct cluster_of_three *t, unsigned i, bool has_second_store)
 {
-    if (t->pid[i])
-        stop(t, i);
     atomic_store(&t->shared->is_ready[i], false);
     t->pid[i] = fork();
     ck_assert_int_ge(t->pid[i], 0);
     if (t->pid[i] == 0 && prctl(PR_SET_PDEATHSIG, SIGKILL) == 0)
-        child_run(t->shared, i, t->dir, second_protocol);
+        child_run(t->shared, i, t->dir, has_second_store);
 }
 
 static bool are_ready(const struct cluster_of_three *t)
@@ -124,7 +121,7 @@ static bool await(const struct cluster_of_three *t, usec_t timeout,
     return true;
 }
 
-START_TEST(new_store_is_created_when_all_nodes_support_it)
+START_TEST(store_that_old_data_lacks_is_created_once)
 {
     struct cluster_of_three t = {.dir = "/tmp/bilrost-found-XXXXXX"};
     char cmd[128];
@@ -133,19 +130,14 @@ START_TEST(new_store_is_created_when_all_nodes_support_it)
         mmap(NULL, sizeof *t.shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     t.shared->port = port_block();
     for (unsigned i = 0; i < NODES; i++)
-        start(&t, i, 0);
+        start(&t, i, /*has_second_store=*/false);
     ck_assert_msg(await(&t, 40 * USEC_SEC, are_ready), "the first store is there within 40 s");
-    /* one node after the other gets a store that only later versions know */
-    for (unsigned i = 0; i < NODES; i++) {
-        start(&t, i, CLUSTER_PROTOCOL + 1);
-        ck_assert_msg(await(&t, 40 * USEC_SEC, are_ready), "node %u is ready without it", i);
-    }
-    ck_assert_msg(!await(&t, 12 * USEC_SEC / TEST_PATIENCE(1), have_second_store), "too early");
+
+    /* All nodes stop, and start with a version that has a second store. */
     for (unsigned i = 0; i < NODES; i++)
-        ck_assert_uint_eq(t.shared->ranges[i], 0);
-    /* now all nodes support it */
+        stop(&t, i);
     for (unsigned i = 0; i < NODES; i++)
-        start(&t, i, CLUSTER_PROTOCOL);
+        start(&t, i, /*has_second_store=*/true);
     ck_assert_msg(await(&t, 60 * USEC_SEC, have_second_store), "the cluster gets it");
     ck_assert_msg(await(&t, 40 * USEC_SEC, are_ready), "and is ready with it");
     for (unsigned i = 0; i < NODES; i++) {
@@ -164,7 +156,7 @@ Suite *suite_bootstrap(void)
     Suite *s = suite_create("bootstrap");
     TCase *t = tcase_create("later store");
     tcase_set_timeout(t, 60);
-    tcase_add_test(t, new_store_is_created_when_all_nodes_support_it);
+    tcase_add_test(t, store_that_old_data_lacks_is_created_once);
     suite_add_tcase(s, t);
     return s;
 }
