@@ -72,10 +72,12 @@ async function send(url, options, headers)
     }
 }
 
-// As in src/other-programs/ctl/core/call.c: parameters go in the query.  A node that cannot read them refuses the request, and gets
+// As in src/other-programs/ctl/core/call.c: parameters go in the query.  If a proxy drops it, the node refuses the request.  It gets
 // headers only if it has repeated req_id, which proves that no proxy drops names with underscores.
 let usesHeaders = false;
-const QUERY_IS_UNREAD = /^(\w+ \S+ has no header Req-Id|parameters of the query are missing)/i;
+const QUERY_IS_LOST = /^parameters of the query are missing/;
+// A proxy may pass a request to another node than the one that served this page.
+const NODE_IS_TOO_OLD = /^\w+ \S+ has no header Req-Id/i;
 
 async function sendWithParameters(path, options, pairs)
 {
@@ -85,11 +87,13 @@ async function sendWithParameters(path, options, pairs)
         const req_id = String(Math.floor(Math.random() * Number.MAX_SAFE_INTEGER));
         const reply = await send(`${path}?${pairs.map((pair) => pair.join('=')).join('&')}`, options,
                                  {req_id, 'Req-Id' : req_id, 'Bilrost-Parameters' : pairs.length});
-        if (reply.status !== 400 || !QUERY_IS_UNREAD.test(await reply.clone().text()))
+        const refusal = reply.status === 400 ? await reply.clone().text() : '';
+        if (NODE_IS_TOO_OLD.test(refusal))
+            throw new ApiError(400, 'Nothing was done: the node is older than 0.3.0.');
+        if (!QUERY_IS_LOST.test(refusal))
             return reply;
         if (reply.headers.get('req_id') !== req_id)
-            throw new ApiError(
-                400, 'A proxy drops the query, or the headers with underscores that an older node needs.');
+            throw new ApiError(400, 'A proxy drops the query, and also headers with underscores.');
         usesHeaders = true;
     }
     return send(path, options, {...Object.fromEntries(pairs), header_encoding : 'percent'});

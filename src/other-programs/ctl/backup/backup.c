@@ -34,7 +34,7 @@
 #define ATTEMPT_MAX 5             /* a backup starts again if a node fails during it */
 #define RENEW_USEC (3 * USEC_SEC) /* after 10 s, another backup may take the ranges of this one */
 #define BYTES_PER_SEC (32u << 20) /* so that clients do not notice the backup */
-#define CHUNK_BYTES ((size_t)128 << 10)   /* for older nodes, which do not tell their limit */
+#define CHUNK_BYTES ((size_t)128 << 10)   /* if the node does not tell its limit */
 #define CHUNK_BYTES_MAX ((size_t)1 << 20) /* the default limit of nginx */
 #define UNWRITTEN_BYTES (1u << 20)        /* more than zstd holds back and adds */
 #define END_LIMIT "limit: 200000"         /* routes; they take some seconds */
@@ -84,7 +84,7 @@ struct backup {
 };
 
 /* The space that must stay free beside the file.  The default directory counts too, because the
- * answer may come from another host, or from an older node that does not name its disk. */
+ * answer may come from another host. */
 static uint64_t reserve_of(int fd, const struct codec_json *answer)
 {
     struct stat file, dir;
@@ -297,7 +297,7 @@ static int backup_to_fd(const struct ctl_options *o, struct ctl_backup_source *s
     return r < 0 ? -r : r;
 }
 
-/* Tells the cluster, for `status`.  The backup is valid even if an older node rejects this. */
+/* Tells the cluster, for `status`.  The backup is valid even if the node rejects this. */
 static void report_saved(const struct ctl_options *o)
 {
     (void)ctl_call_quiet(o, &(struct ctl_call){"PUT", "/backup/saved", {0}, STR("")}, NULL);
@@ -460,7 +460,8 @@ static int send_part(const struct ctl_options *o, const char *id, size_t chunk_b
     return r;
 }
 
-/* The answers of an older node lack "ended", and it takes no limit. */
+/* The answers of 0.2.0 lack "ended", and it takes no limit.  That shows only when the restore has begun, and
+ * giving up then would leave the cluster without its data. */
 static int restore_end(const struct ctl_options *o, const char *id, bool has_rounds)
 {
     struct ctl_call call = {"PUT", "/restore/end", {id, has_rounds ? END_LIMIT : NULL}, STR("")};

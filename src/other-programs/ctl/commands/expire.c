@@ -16,7 +16,7 @@
 struct expiry {
     const struct ctl_options *options;
     const char *path, *age;
-    bool has_limit, is_more;
+    bool is_more;
     struct buf after, body;
     unsigned long long total;
 };
@@ -26,8 +26,7 @@ static int round_send(struct expiry *e, bool prints_refusal)
     struct ctl_draft d = {.method = "DELETE", .path = e->path};
     ctl_draft_param(&d, "tenant_id", str_of(e->options->tenant));
     ctl_draft_param(&d, "expiry_seconds", str_of(e->age));
-    if (e->has_limit)
-        ctl_draft_number(&d, "limit", ROUND_COUNT);
+    ctl_draft_number(&d, "limit", ROUND_COUNT);
     if (e->after.n > 0)
         ctl_draft_param(&d, "after", buf_str(&e->after));
 
@@ -51,6 +50,12 @@ static bool take_interruption(struct expiry *e)
     return true;
 }
 
+static bool is_limit_unknown(struct str refusal)
+{
+    struct str sign = STR(" has no parameter limit");
+    return refusal.n > 0 && memmem(refusal.p, refusal.n, sign.p, sign.n);
+}
+
 static int round_run(struct expiry *e)
 {
     int code = round_send(e, /*prints_refusal=*/false);
@@ -60,11 +65,10 @@ static int round_run(struct expiry *e)
         code = round_send(e, /*prints_refusal=*/false);
     }
 
-    /* An older node has no limit.  For any other refusal, this call prints the reason. */
-    if (code == CTL_EXIT_REFUSED) {
-        e->has_limit = e->is_more || failure_count > 0;
+    if (code == CTL_EXIT_REFUSED && is_limit_unknown(buf_str(&e->body)))
+        return ctl_report_old_node(e->options);
+    if (code == CTL_EXIT_REFUSED)
         code = round_send(e, /*prints_refusal=*/true);
-    }
     if (code != 0)
         return code;
 
@@ -79,7 +83,7 @@ static int round_run(struct expiry *e)
 
 int ctl_expire(const struct ctl_options *o, const char *path, const char *age)
 {
-    struct expiry e = {.options = o, .path = path, .age = age, .has_limit = true};
+    struct expiry e = {.options = o, .path = path, .age = age};
     int code;
     do {
         ctl_progress("%llu are removed so far", e.total);

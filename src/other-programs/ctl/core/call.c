@@ -2,8 +2,8 @@
  *
  * 1. A call succeeds only with a whole answer of a node.
  * 2. No parameter is lost unnoticed. Parameters go in the query, as nginx drops headers with an
- *    underscore. An older node refuses that request (http/admin.h), and gets headers only if its
- *    refusal repeats our header req_id, which proves that such headers arrive.
+ *    underscore. If a proxy drops the query, the node refuses the request (http/admin.h). It gets
+ *    headers only if its refusal repeats our header req_id, which proves that such headers arrive.
  * 3. No other request is repeated, unless the options are patient. Tokens are never printed. */
 #include <errno.h>
 #include <unistd.h>
@@ -12,14 +12,13 @@
 #include "base/hash.h"
 #include "codec/json.h"
 #include "ctl/core/answer.h"
-#include "ctl/core/older.h"
+#include "ctl/core/call.h"
 #include "http/admin.h"
 #include "net/clock.h"
 #include "net/random.h"
 
 #define TIMEOUT_USEC (70 * USEC_SEC)
 #define PATIENCE_USEC (60 * USEC_SEC)
-#define REPEATED_LEN_MAX 256 /* of a header that is in the query too */
 
 /* This process has fallen back to headers. Each further refusal would be in the audit log. */
 static bool uses_headers;
@@ -43,47 +42,25 @@ static bool param_at(const struct ctl_call *c, size_t i, struct param *out)
     return true;
 }
 
-/* HTTP drops blanks at the ends of a header, and forbids control characters. */
-static bool is_lost_in_header(struct str value, size_t at)
-{
-    uint8_t c = (uint8_t)value.p[at];
-    return c < ' ' || c == 0x7F || (c == ' ' && (at == 0 || at == value.n - 1));
-}
-
-/* Other requests stay plain, because the oldest nodes do not know the encoding. */
-static bool headers_need_encoding(const struct ctl_call *c)
-{
-    struct param p;
-    for (size_t i = 0; param_at(c, i, &p); i++)
-        for (size_t at = 0; at < p.value.n; at++)
-            if (is_lost_in_header(p.value, at))
-                return true;
-    return false;
-}
-
+/* The values are encoded, as HTTP drops blanks at the ends of a header and forbids control characters. */
 static void headers_put(const struct ctl_call *c, struct buf *out)
 {
-    bool is_encoded = headers_need_encoding(c);
     struct buf value = {0};
     struct param p;
     for (size_t i = 0; param_at(c, i, &p); i++, value.n = 0) {
-        (is_encoded ? escape_put_percent : buf_put_str)(&value, p.value);
+        escape_put_percent(&value, p.value);
         http_call_header_put(out, p.name, buf_str(&value));
     }
-    if (is_encoded)
-        http_call_header_put(out, "header_encoding", STR("percent"));
+    http_call_header_put(out, "header_encoding", STR("percent"));
     buf_deinit(&value);
 }
 
-/* Beside headers, the query is a second guard: most older nodes refuse a change with a parameter
- * that is only there. Returns the number of parameters. */
+/* Returns the number of parameters. */
 static size_t query_put(const struct ctl_call *c, struct buf *out)
 {
     size_t count = 0;
     struct param p;
     for (size_t i = 0; param_at(c, i, &p); i++) {
-        if (uses_headers && (p.value.n == 0 || p.value.n > REPEATED_LEN_MAX))
-            continue;
         buf_printf(out, "%c%s=", count++ ? '&' : '?', p.name);
         escape_put_percent(out, p.value);
     }
@@ -189,13 +166,26 @@ static int report_rejection(int status, struct str body)
     }
     fprintf(stderr, "bilrostctl: %.*s%s\n", STR_ARG(buf_str(&text)), meaning_of(body));
     buf_deinit(&text);
-    if (status == 400 && str_eq(body, STR("no such path and method"))) {
+    if (status == 400 && str_eq(body, STR(CTL_UNKNOWN_ROUTE))) {
         fprintf(stderr, "bilrostctl: this node does not support the command: it may be older than "
                         "this bilrostctl; use a newer node (-H)\n");
         return CTL_EXIT_PROTOCOL;
     }
     bool is_forbidden = (status == 401 || status == 403) && meaning_of(body)[0] == 0;
     return is_forbidden ? CTL_EXIT_PERMISSION : CTL_EXIT_REFUSED;
+}
+
+int ctl_report_old_node(const struct ctl_options *o)
+{
+    /* A command that fails may send a further request, to clean up. */
+    static bool is_reported;
+    if (!is_reported)
+        fprintf(stderr,
+                "bilrostctl: %s: nothing was done: the node is older than 0.3.0; use the "
+                "bilrostctl of its version\n",
+                o->target);
+    is_reported = true;
+    return CTL_EXIT_PROTOCOL;
 }
 
 /* Each page of a list has the same warning. */
@@ -220,7 +210,6 @@ static void print_warning(const struct http_answer *answer)
 struct exchange {
     const struct ctl_options *options;
     const struct ctl_call *call;
-    struct ctl_call adapted; /* for an older node */
     bool is_quiet, is_question, is_unchanged, shows_warning;
     ctl_part_fn *part; /* NULL: the answer has the body */
     void *arg;
@@ -240,13 +229,14 @@ static int send_once(struct exchange *x)
     struct buf path = {0}, headers = {0}, value = {0};
     char count[24];
     buf_put_str(&path, str_of(x->call->path));
-    snprintf(count, sizeof count, "%zu", query_put(x->call, &path));
+    snprintf(count, sizeof count, "%zu", uses_headers ? 0 : query_put(x->call, &path));
     http_call_header_put(&headers, "req_id", str_of(x->id));
-    if (uses_headers) {
-        headers_put(x->call, &headers);
-    } else if (x->call->param[0]) {
+    if (x->call->param[0]) {
         http_call_header_put(&headers, HTTP_ADMIN_FENCE, str_of(x->id));
-        http_call_header_put(&headers, HTTP_ADMIN_PARAMETERS, str_of(count));
+        if (uses_headers)
+            headers_put(x->call, &headers);
+        else
+            http_call_header_put(&headers, HTTP_ADMIN_PARAMETERS, str_of(count));
     }
     if (x->options->token) {
         buf_printf(&value, "Bearer %s", x->options->token);
@@ -268,32 +258,30 @@ static int send_once(struct exchange *x)
     return r ? report_connection_error(x->options->target, x->call, r, x->answer.why) : 0;
 }
 
-static int send_with_headers(struct exchange *x)
-{
-    x->adapted = *x->call;
-    x->call = &x->adapted;
-    int code = ctl_older_prepare(x->options, &x->adapted);
-    return code ? code : send_once(x);
-}
-
-/* The refused request has changed nothing. Returns 0 or an exit code. */
-static int resend_if_query_is_unread(struct exchange *x)
+/* True if the node is too old to read the query, and so has refused the request (http/admin.h). */
+static bool is_stopped_by_fence(const struct exchange *x)
 {
     char refusal[128];
     struct str body = buf_str(&x->answer.body);
     snprintf(refusal, sizeof refusal, "%s %s has no header " HTTP_ADMIN_FENCE, x->call->method,
              x->call->path);
-    bool is_old = body.n >= strlen(refusal) && strncasecmp(body.p, refusal, strlen(refusal)) == 0;
+    return x->answer.status == 400 && body.n >= strlen(refusal) &&
+           strncasecmp(body.p, refusal, strlen(refusal)) == 0;
+}
+
+/* The refused request has changed nothing. Returns 0 or an exit code. */
+static int resend_if_query_is_lost(struct exchange *x)
+{
     if (uses_headers || x->answer.status != 400 ||
-        (!is_old && !str_eq(body, STR(HTTP_ADMIN_QUERY_LOST))))
+        !str_eq(buf_str(&x->answer.body), STR(HTTP_ADMIN_QUERY_LOST)))
         return 0;
+
     uses_headers = str_eq(http_answer_header(&x->answer, "req_id"), str_of(x->id));
     if (uses_headers)
-        return send_with_headers(x);
-    fprintf(stderr, "bilrostctl: %s: nothing was done: %s\n", x->options->target,
-            is_old ? "this older node needs headers with underscores, and a proxy drops them; "
-                     "upgrade the node, or set underscores_in_headers in nginx"
-                   : HTTP_ADMIN_QUERY_LOST);
+        return send_once(x);
+
+    fprintf(stderr, "bilrostctl: %s: nothing was done: " HTTP_ADMIN_QUERY_LOST "\n",
+            x->options->target);
     return CTL_EXIT_PROTOCOL;
 }
 
@@ -301,6 +289,9 @@ static int resend_if_query_is_unread(struct exchange *x)
 static int judge(const struct exchange *x)
 {
     const struct http_answer *a = &x->answer;
+    if (is_stopped_by_fence(x))
+        return ctl_report_old_node(x->options);
+
     if (a->status / 100 != 2) {
         /* The HTTP server of a node refuses a long body itself, without the headers of the API. */
         bool is_of_node = ctl_answer_is_of_node(a) || (a->status / 100 == 4 && a->body.n > 0 &&
@@ -342,7 +333,7 @@ static int resend_while_store_is_silent(struct exchange *x)
         sleep(1);
         http_answer_deinit(&x->answer);
         x->answer = (struct http_answer){.status = 0};
-        code = uses_headers ? send_with_headers(x) : send_once(x);
+        code = send_once(x);
     }
     return code;
 }
@@ -350,8 +341,8 @@ static int resend_while_store_is_silent(struct exchange *x)
 static int run(struct exchange *x, struct buf *out)
 {
     snprintf(x->id, sizeof x->id, "%llu", (unsigned long long)(net_random_u64() >> 11));
-    int code = uses_headers ? send_with_headers(x) : send_once(x);
-    code = code ? code : resend_if_query_is_unread(x);
+    int code = send_once(x);
+    code = code ? code : resend_if_query_is_lost(x);
     code = code ? code : resend_while_store_is_silent(x);
     code = code ? code : judge(x);
     x->is_unchanged = code == 0 && http_answer_header(&x->answer, HTTP_ADMIN_UNCHANGED).n > 0;

@@ -31,6 +31,7 @@ struct ctl_options {
 };
 
 #define CTL_PARAMS_MAX 9
+#define CTL_UNKNOWN_ROUTE "no such path and method" /* the refusal of a node */
 
 /* One HTTP request (call.c). */
 struct ctl_call {
@@ -49,6 +50,9 @@ int ctl_call_question(const struct ctl_options *o, const struct ctl_call *c, str
 /* As ctl_call, but without the warnings of the node. Also tells whether the node has found everything as wanted. */
 int ctl_call_change(const struct ctl_options *o, const struct ctl_call *c, struct buf *out,
                     bool *out_is_unchanged);
+
+/* Says that nothing was done, as the node is older than 0.3.0. Returns the exit code. */
+int ctl_report_old_node(const struct ctl_options *o);
 
 /* Passes the body on as it comes. The function returns false for an invalid one. */
 typedef bool ctl_part_fn(void *arg, struct str bytes);

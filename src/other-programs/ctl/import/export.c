@@ -61,35 +61,6 @@ static int get(const struct ctl_options *o, struct ctl_draft *d, struct codec_js
     return r;
 }
 
-static bool is_refusal_of_older_node(struct str why)
-{
-    static const char *const sign[] = {"no such path and method", "this needs all nodes upgraded",
-                                       " has no header ", "TOPIC_FILTER_INVALID"};
-    for (size_t i = 0; i < countof(sign) && why.n > 0; i++)
-        if (memmem(why.p, why.n, sign[i], strlen(sign[i])))
-            return true;
-    return false;
-}
-
-/* Like get, but an older node gives no answer. missing: what it may have nevertheless; NULL: nothing. */
-static int get_if_supported(const struct ctl_options *o, struct ctl_draft *d, const char *missing,
-                            struct codec_json **answer)
-{
-    struct buf body = {0};
-    struct ctl_call c = ctl_draft_call(d);
-    int r = ctl_call_quiet(o, &c, &body);
-    bool is_older = r == CTL_EXIT_REFUSED && is_refusal_of_older_node(buf_str(&body));
-    if (is_older && missing)
-        fprintf(stderr, "bilrostctl: the node runs an older version: %s are missing\n", missing);
-    if (r == CTL_EXIT_REFUSED && !is_older)
-        r = ctl_call(o, &c, &body);
-    codec_json_free(*answer);
-    *answer = r == 0 ? ctl_line_parse(buf_str(&body)) : NULL;
-    buf_deinit(&body);
-    ctl_draft_deinit(d);
-    return is_older ? 0 : r;
-}
-
 /* ---- lists with pages ---- */
 
 static void emit_row(struct listing *l, const struct codec_json *row)
@@ -126,9 +97,7 @@ static int list_pages(struct listing *l, const char *path, const char *rows, boo
             ctl_draft_param(&d, "topic_filter", STR("$#"));
         if (page)
             ctl_draft_param(&d, "after", text_of(page, "after"));
-        r = has_dollar
-                ? get_if_supported(l->options, &d, "properties and topics that begin with $", &page)
-                : get(l->options, &d, &page);
+        r = get(l->options, &d, &page);
         for (size_t i = 0; i < codec_json_count(GET(page, rows)); i++)
             emit_row(l, codec_json_at(GET(page, rows), i));
         count += codec_json_count(GET(page, rows));
@@ -145,8 +114,7 @@ typedef int item_fn(struct listing *l, const struct codec_json *item);
 static int list_items(struct listing *l, const char *path, const char *rows, item_fn *fn)
 {
     struct codec_json *answer = NULL;
-    int r = get_if_supported(l->options, &(struct ctl_draft){.method = "GET", .path = path}, NULL,
-                             &answer);
+    int r = get(l->options, &(struct ctl_draft){.method = "GET", .path = path}, &answer);
     const struct codec_json *list = rows ? GET(answer, rows) : answer;
     for (size_t i = 0; r == 0 && i < codec_json_count(list); i++) {
         ctl_progress("%zu of %zu items with the kind %s are read", i, codec_json_count(list),
@@ -164,8 +132,7 @@ static bool tenant_has_name(const void *row, const void *name)
 
 int ctl_export_tenants(const struct ctl_options *o, struct ctl_tenants *out)
 {
-    int r = get_if_supported(o, &(struct ctl_draft){.method = "GET", .path = "/tenants"}, NULL,
-                             &out->answer);
+    int r = get(o, &(struct ctl_draft){.method = "GET", .path = "/tenants"}, &out->answer);
     const struct codec_json *list = GET(out->answer, "tenants");
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *row = codec_json_at(list, i);
@@ -227,11 +194,10 @@ static int list_rules(struct listing *l, const struct codec_json *owner)
     ctl_draft_param(&d, is_store ? "store_name" : "service_name", codec_json_text(owner));
     if (is_store)
         ctl_draft_param(&d, "stored", STR("true"));
-    int r = get_if_supported(l->options, &d, NULL, &answer);
+    int r = get(l->options, &d, &answer);
     const struct codec_json *all = is_store ? GET(answer, "stored") : answer;
-    if (r == 0 && !all && is_store && str_eq(codec_json_text(owner), STR("inbox.store")))
-        fputs("bilrostctl: the node runs an older version: the rules of balancers are missing\n",
-              stderr);
+    if (r == 0 && !all) /* the node has ignored the parameter */
+        r = ctl_report_old_node(l->options);
     for (void *at = NULL; codec_json_next(all, &at, &name, &rules);) {
         if (codec_json_count(rules) == 0)
             continue;
@@ -294,7 +260,7 @@ static int list_queues_from(struct listing *l, struct str tenant, const char *pr
     ctl_draft_param(&d, "kind", STR("named"));
     ctl_draft_param(&d, "contains", str_of(text));
     ctl_draft_number(&d, "limit", PAGE_ROWS);
-    int r = get_if_supported(l->options, &d, NULL, &answer);
+    int r = get(l->options, &d, &answer);
     bool is_full = codec_json_count(GET(answer, "queues")) >= PAGE_ROWS &&
                    strlen(prefix) < DEFINITION_NAME_MAX;
     for (size_t i = 0; !is_full && i < codec_json_count(GET(answer, "queues")); i++)

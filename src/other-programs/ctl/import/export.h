@@ -21,7 +21,7 @@ int ctl_export_counterpart(const struct ctl_options *o, enum ctl_kind kind,
 
 /* The tenants of the cluster and of the node's files. */
 struct ctl_tenants {
-    struct codec_json *answer; /* NULL: an old node does not list them */
+    struct codec_json *answer; /* NULL: they were not read */
     struct map by_name;
 };
 int ctl_export_tenants(const struct ctl_options *o, struct ctl_tenants *out);

@@ -45,7 +45,7 @@ static void tenant_build(struct change *c)
     ctl_object_put_without(&c->draft.body, GET(c->line, "settings"), "");
 }
 
-/* Older nodes do not know the member. */
+/* Nodes of 0.3.0 do not know the member. */
 static bool concerns_networks(const struct change *c)
 {
     return codec_json_count(GET(c->line, "networks")) > 0 || GET(c->current, "networks");

@@ -2,7 +2,6 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Every node and every alarm is shown. */
-#include "base/format.h"
 #include "ctl/show/status.h"
 
 #include "ctl/show/connector.h"
@@ -30,7 +29,6 @@ static const struct codec_json *member_find(const struct codec_json *status, str
     return node_find(GET(GET(status, "cluster"), "nodes"), id);
 }
 
-/* Older nodes do not send lastBackup. */
 static void show_last_backup(const struct codec_json *backup, struct buf *out)
 {
     char text[24];
@@ -41,7 +39,7 @@ static void show_last_backup(const struct codec_json *backup, struct buf *out)
         buf_put_str(out, STR("last backup: none recorded\n"));
 }
 
-/* That of the node whose pass is the oldest. Older nodes, and those without a disk, have none. */
+/* That of the node whose pass is the oldest. Nodes without a disk have none. */
 static void show_last_scrub(const struct codec_json *nodes, struct buf *out)
 {
     uint64_t oldest_sec = 0, percent = UINT64_MAX, damage_count = 0, count = 0;
@@ -71,7 +69,6 @@ static void show_last_scrub(const struct codec_json *nodes, struct buf *out)
     buf_put_u8(out, '\n');
 }
 
-/* Older nodes do not send `survives`. */
 static void show_survival(const struct codec_json *survives, struct buf *out)
 {
     if (survives)
@@ -110,7 +107,6 @@ static void show_summary(const struct codec_json *status, struct buf *out)
                             *members = GET(GET(status, "cluster"), "nodes");
     uint64_t total = number_of(ranges, "total");
 
-    /* A new node has the first data format until it has met the others. */
     const struct codec_json *stores = GET(status, "stores");
     if (total == 0 && stores && !codec_json_bool(GET(stores, "ready"))) {
         buf_put_str(out,
@@ -118,10 +114,6 @@ static void show_summary(const struct codec_json *status, struct buf *out)
         return;
     }
 
-    if (number_of(status, "dataFormat") == FORMAT_FIRST)
-        buf_put_str(out, STR("old data format: queues stay short until all nodes are upgraded\n"));
-    if (number_of(status, "dataFormat") + 1 == format_needs[FORMAT_CAN_NAMED_QUEUES].format)
-        buf_put_str(out, STR("old data format: new features wait until all nodes are upgraded\n"));
     if (total == 0) {
         buf_put_str(out, STR("stores in memory: nothing is replicated\n"));
         return;
