@@ -29,7 +29,7 @@ const networksField = (account) => ({
     help : 'Logins from other addresses are refused. Separated by commas; empty allows all.',
 });
 const items = (text) => text.split(',').map((item) => item.trim()).filter(Boolean);
-// Older nodes refuse the member.
+// Nodes of 0.3.0 refuse the member.
 const hasNetworks = (v, account) => items(v.networks).length > 0 || Boolean(account?.networks);
 const rulesText = (account) => (account.rules ?? []).join('\n');
 const lines = (text) =>

@@ -128,8 +128,8 @@ uint64_t alarm_key(struct str id, struct str node, struct str name)
 }
 
 /* verbatim: NULL, or the text that replaces the sentence of the table. */
-static struct alarm *raise_with(struct alarm_list *list, enum alarm_kind kind,
-                                const struct alarm_values *values, const struct str *verbatim)
+struct alarm *alarm_raise(struct alarm_list *list, enum alarm_kind kind,
+                          const struct alarm_values *values)
 {
     const struct alarm_info *info = alarm_info(kind);
     struct alarm_values v = {0};
@@ -141,10 +141,7 @@ static struct alarm *raise_with(struct alarm_list *list, enum alarm_kind kind,
     struct buf what = {0}, remedy = {0};
     put_node_before_line(&what, info->form, v.node);
     size_t line_at = what.n;
-    if (verbatim)
-        buf_put_str(&what, *verbatim);
-    else
-        put_filled(&what, info->sentence, &v);
+    put_filled(&what, info->sentence, &v);
     put_filled(&remedy, info->remedy, &v);
 
     struct alarm a = {
@@ -168,18 +165,6 @@ static struct alarm *raise_with(struct alarm_list *list, enum alarm_kind kind,
     buf_deinit(&what);
     buf_deinit(&remedy);
     return raised;
-}
-
-struct alarm *alarm_raise(struct alarm_list *list, enum alarm_kind kind,
-                          const struct alarm_values *values)
-{
-    return raise_with(list, kind, values, NULL);
-}
-
-void alarm_raise_verbatim(struct alarm_list *list, enum alarm_kind kind,
-                          const struct alarm_values *values, struct str line)
-{
-    (void)raise_with(list, kind, values, &line);
 }
 
 bool alarm_forbids_stop_of(const struct alarm *a, struct str node)

@@ -65,9 +65,6 @@ void alarm_list_append(struct alarm_list *list, const struct alarm_list *from);
 /* Appends an alarm with the texts of the table.  values may be NULL. */
 struct alarm *alarm_raise(struct alarm_list *list, enum alarm_kind kind,
                           const struct alarm_values *values);
-/* The same with a line, or a plain sentence, that an older node has written. */
-void alarm_raise_verbatim(struct alarm_list *list, enum alarm_kind kind,
-                          const struct alarm_values *values, struct str line);
 
 uint64_t alarm_key(struct str id, struct str node, struct str name);
 

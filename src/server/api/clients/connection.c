@@ -154,7 +154,7 @@ static void list_done(void *arg, const struct broker_client_info *info, size_t c
                                      .is_ranked = l->is_ranked,
                                      .items = buf_str(&items)};
 
-    /* An older node would take a part of the subscriptions for all.  Without an answer, it calls its list
+    /* A node of 0.3.0 would take a part of the subscriptions for all.  Without an answer, it calls its list
      * incomplete. */
     bool is_misleading = subs_next != 0 && l->subs_from == 0;
     api_peer_job_end(l->job, is_misleading ? NULL : &answer);

@@ -179,18 +179,6 @@ static bool contains_text(struct str s, struct str part)
     return part.n == 0 || (s.n && memmem(s.p, s.n, part.p, part.n));
 }
 
-/* Applies the header "contains" again, because nodes of older versions ignore it. */
-static bool matches_search(const struct list_request *l, const struct api_peer_item *item)
-{
-    if (contains_text(item->client, l->contains))
-        return true;
-    struct codec_json *j = api_json_parse(item->json);
-    bool is_match = contains_text(codec_json_text(codec_json_get(j, "userId")), l->contains) ||
-                    contains_text(codec_json_text(codec_json_get(j, "address")), l->contains);
-    codec_json_free(j);
-    return is_match;
-}
-
 /* Adds the connected clients of one node.  Nodes without an answer are listed as incomplete. */
 static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
@@ -204,8 +192,7 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
         struct api_merge_row row = {.client = item.client, .json = item.json};
         if (rest.n == 0)
             row.subs_next = answer->subs_next;
-        if (matches_search(l, &item))
-            api_merge_put(&l->merge, &row);
+        api_merge_put(&l->merge, &row);
     }
     if (answer->is_more && item.client.n)
         api_merge_set_bound(&l->merge, item.client);
@@ -237,8 +224,7 @@ static uint64_t put_stored_subs(const struct list_request *l, const struct store
     return next;
 }
 
-/* Adds a stored session if it matches the request.  Leaders of older versions do not filter.  Returns the
- * size of its JSON. */
+/* Adds a stored session if it matches the request.  Returns the size of its JSON. */
 static size_t add_stored_session(struct list_request *l, const struct stores_session_info *s)
 {
     bool is_match = contains_text(s->client, l->contains) || contains_text(s->user, l->contains);

@@ -112,7 +112,7 @@ static const struct codec_json *report_of(const struct codec_json *node, struct 
     return NULL;
 }
 
-/* The row decides for silent nodes and those of older versions. */
+/* The row decides for nodes that report no addresses, such as silent ones. */
 static bool is_holder(const struct address_check *c, const struct codec_json *node)
 {
     char key[128];

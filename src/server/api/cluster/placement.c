@@ -64,7 +64,7 @@ void api_balancers(struct api_request *req)
     if (name.n)
         r = kv_rule_get(c, name, &b);
     else {
-        /* An older node ignores the parameter, and the caller must see that. */
+        /* The member "stored" shows the caller that this node knows the parameter. */
         bool is_stored = str_eq(api_param(req, "stored"), STR("true"));
         buf_put_str(&b, is_stored ? STR("{\"stored\":{") : STR("{"));
         const char *balancer;

@@ -395,7 +395,7 @@ static void list_next_tenant(struct search *s)
         return;
     }
 
-    /* Leaders of older versions rank by the number of messages, so the page is as long as possible. */
+    /* Leaders of 0.3.0 rank by the number of messages, so the page is as long as possible. */
     struct stores_session_query q = {.tenant = listed_tenant(s),
                                      .count_max = STORES_SESSION_PAGE_MAX,
                                      .is_ranked = true,

@@ -1,8 +1,7 @@
 /* /drops: dropped messages by client and cause, and their alarms.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Every node reports the drops that it has counted; this node adds them up.  Nodes of older versions
- * refuse the request. */
+ * Every node reports the drops that it has counted; this node adds them up. */
 #include "api/health/health_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"

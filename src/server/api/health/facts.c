@@ -112,7 +112,7 @@ void api_own_alarms(const struct api *api, struct alarm_list *out)
     stores_survey_alarms(api->conf.stores, out);
 }
 
-/* Scripts and older nodes read some alarms as lists of lines. */
+/* Scripts read some alarms as lists of lines. */
 static void put_alarm_lines(const struct alarm_list *alarms, struct buf *b)
 {
     static const struct {

@@ -63,7 +63,7 @@ static void put_largest_client(struct buf *out, const struct codec_json *user, c
     buf_printf(out, " with %.1f MiB", codec_json_number(GET(user, "clientBytes")) / (1 << 20));
 }
 
-/* largest: NULL for a node of an older version. */
+/* largest: NULL for a node of 0.3.0. */
 static void process_alarm(struct alarm_list *alarms, const struct codec_json *facts,
                           const struct codec_json *largest, struct str node)
 {

@@ -1,11 +1,10 @@
 /* The alarms that follow from the facts of a node.  SPDX-License-Identifier: Apache-2.0
  *
  * A node raises most alarms about itself.  Those here need a comparison with other nodes, or only
- * numbers that older versions report as well. */
+ * the numbers in its facts. */
 #include <stdio.h>
 
 #include "alarm/json.h"
-#include "alarm/older.h"
 #include "api/health/status_priv.h"
 #include "base/hex.h"
 #include "cluster/admin_state.h"
@@ -46,7 +45,7 @@ static void room_alarms(struct api_status *s, const struct codec_json *facts, st
 static void durability_alarm(struct api_status *s, const struct codec_json *facts, struct str id)
 {
     struct str durability = codec_json_text(GET(facts, "durability"));
-    if (!durability.n || durability.n >= API_DURABILITY_MAX) /* a node of an older version */
+    if (!durability.n || durability.n >= API_DURABILITY_MAX)
         return;
     if (!s->first.durability[0]) {
         (void)str_copy(s->first.durability, sizeof s->first.durability, durability);
@@ -77,7 +76,7 @@ static void auth_files_alarm(struct api_status *s, const struct codec_json *fact
     uint64_t salt;
     if (!s->request->api)
         return;
-    if (!hex.n || !hex_parse_u64(hex, &salt)) /* a node of an older version */
+    if (!hex.n || !hex_parse_u64(hex, &salt))
         return;
 
     for (unsigned i = 0; i < countof(row); i++) {
@@ -90,7 +89,7 @@ static void auth_files_alarm(struct api_status *s, const struct codec_json *fact
     }
 }
 
-/* A node that takes no tokens, or has an older version, reports no settings. */
+/* A node that takes no tokens reports no settings. */
 static void token_settings_alarm(struct api_status *s, const struct codec_json *facts,
                                  struct str id)
 {
@@ -116,7 +115,7 @@ static void clock_alarm(struct api_status *s, const struct codec_json *facts, st
     uint64_t node_ms = number_of(facts, "timeMs");
     uint64_t from = s->started_at / USEC_MSEC, to = net_clock_wall() / USEC_MSEC;
     struct alarm_values v = {.node = id};
-    if (node_ms == 0) /* a node of an older version */
+    if (node_ms == 0)
         return;
 
     if (node_ms + CLOCK_SKEW_MS_MAX < from) {
@@ -155,12 +154,8 @@ static void drain_alarm(struct api_status *s, const struct codec_json *facts, st
 
 void api_node_alarms_add(struct api_status *s, const struct codec_json *facts, struct str id)
 {
-    const struct codec_json *own = GET(facts, "ownAlarms");
-    if (own)
-        alarm_json_read_list(own, &s->of_nodes);
-    else
-        alarm_older_read_facts(facts, id, &s->of_nodes);
-    if (own ? codec_json_bool(GET(facts, "outOfService")) : alarm_older_is_out_of_service(facts))
+    alarm_json_read_list(GET(facts, "ownAlarms"), &s->of_nodes);
+    if (codec_json_bool(GET(facts, "outOfService")))
         drain_alarm(s, facts, id);
 
     room_alarms(s, facts, id);

@@ -1,8 +1,7 @@
 /* /queues: the longest queues of a tenant.  SPDX-License-Identifier: Apache-2.0
  *
  * The stores rank the queues of persistent sessions and shared subscriptions.  Every node ranks the
- * queues of its clean sessions.  An older version answers with its first clients by name instead, so
- * the result may lack queues. */
+ * queues of its clean sessions. */
 #include "api/messages/messages_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
@@ -156,7 +155,6 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
         api_put_uuid(&r->unanswered, NULL, node);
         return;
     }
-    r->is_partial |= answer->is_more && !answer->is_ranked;
     for (struct str rest = answer->items; api_peer_item_next(&rest, &item);) {
         struct codec_json *j = api_json_parse(item.json);
         add_clean_session(r, item.client, j);

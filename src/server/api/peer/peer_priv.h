@@ -36,9 +36,9 @@ struct api_peer_request {
     struct str tenant, user, client, prefix, after, filter, reference, topic, address, contains;
     bool has_user, has_client; /* otherwise all users and clients */
     bool wants_subs, is_unsubscribe;
-    bool is_ranked; /* LIST: as in broker_clients_query; older versions ignore it */
-    /* LIST with wants_subs: the position at which a page of subscriptions begins (clients/subs.c).  Older
-     * versions ignore it, and send 0: they cannot continue within a client. */
+    bool is_ranked; /* LIST: as in broker_clients_query */
+    /* LIST with wants_subs: the position at which a page of subscriptions begins (clients/subs.c).  Nodes
+     * of 0.3.0 ignore it, and send 0: they cannot continue within a client. */
     uint64_t subs_from;
     uint64_t count_max;
     uint64_t conn_id, loop;  /* SUB: the connection and its event loop */
@@ -56,7 +56,7 @@ struct api_peer_answer {
     bool is_new;        /* SUB */
     bool is_more;       /* LIST */
     uint64_t subs_next; /* LIST: the last item continues at this position; 0: it is complete */
-    bool is_ranked;     /* LIST: the node has obeyed is_ranked */
+    bool is_ranked;     /* LIST: the node has obeyed is_ranked; 0.3.0 reads this */
     struct str text;    /* FACTS, TOP, TENANTS, HISTORY: a JSON object; others: one per line */
     struct str items;   /* LIST: api_peer_item_next */
 };

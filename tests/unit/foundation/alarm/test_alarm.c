@@ -4,7 +4,6 @@
 #include "alarm/cause.h"
 #include "alarm/failing.h"
 #include "alarm/json.h"
-#include "alarm/older.h"
 #include "codec/json.h"
 #include "unit/foundation/alarm/suites.h"
 
@@ -195,49 +194,6 @@ START_TEST(alarm_of_a_newer_node_passes_unchanged)
 }
 END_TEST
 
-START_TEST(lines_of_an_older_node_get_identifiers)
-{
-    struct codec_json *facts =
-        parse(STR("{\"version\":\"0.2.0\",\"reasons\":[\"out of service: x\",\"sick: its network "
-                  "is slow\",\"?\"],"
-                  "\"warnings\":[\"a.conf:3: certificate 1 of the file expired on "
-                  "2026\"],\"fullQueues\":[\"$queue/q of tenant t is full\"]}"));
-    alarm_older_read_facts(facts, STR("A"), &list);
-    ck_assert(alarm_older_is_out_of_service(facts));
-    codec_json_free(facts);
-
-    static const char *const want[][2] = {
-        {"sick_network", "node A is sick: its network is slow"},
-        {"node_not_ready", "node A is not ready: ?"},
-        {"certificate_expired", "node A: a.conf:3: certificate 1 of the file expired on 2026"},
-        {"queue_full", "$queue/q of tenant t is full"},
-    };
-    ck_assert_uint_eq(list.count, countof(want));
-    for (size_t i = 0; i < countof(want); i++) {
-        assert_text(list.alarm[i]->id, want[i][0]);
-        assert_text(list.alarm[i]->what, want[i][1]);
-    }
-}
-END_TEST
-
-/* Most sentences are those of 0.2.0, so both answers must agree. */
-START_TEST(older_sentences_forbid_stopping_as_the_table_does)
-{
-    for (enum alarm_kind kind = 0; kind < ALARM_KIND_COUNT; kind++) {
-        const char *sentence = alarm_info(kind)->sentence;
-        if (strstr(sentence, " keep failing")) /* 0.2.0 has no alarms about clients */
-            continue;
-
-        bool has_node = alarm_info(kind)->form != ALARM_FORM_PLAIN || strstr(sentence, "{node}");
-        const struct alarm *a = raise_about(kind, has_node ? "A" : "", "n");
-        for (const char *node = "AB"; *node; node++)
-            ck_assert_msg(alarm_older_forbids_stop_of(a->what, str_view(node, 1)) ==
-                              alarm_forbids_stop_of(a, str_view(node, 1)),
-                          "%s", a->id.p);
-    }
-}
-END_TEST
-
 Suite *alarm_suite(void)
 {
     Suite *s = suite_create("alarm");
@@ -254,8 +210,6 @@ Suite *alarm_suite(void)
     tcase_add_test(t, cause_is_as_serious_as_its_effects);
     tcase_add_test(t, no_pair_of_alarms_hides_a_third);
     tcase_add_test(t, alarm_of_a_newer_node_passes_unchanged);
-    tcase_add_test(t, lines_of_an_older_node_get_identifiers);
-    tcase_add_test(t, older_sentences_forbid_stopping_as_the_table_does);
     suite_add_tcase(s, t);
     return s;
 }
