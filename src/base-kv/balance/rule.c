@@ -143,7 +143,7 @@ int balance_rule_put(struct balance_rule *r, enum balance_kind k, struct str tex
     return 0;
 }
 
-/* An older version ignores all rules of a balancer if it does not know one. */
+/* These rules are printed only if they are set, so that answers and exports stay as in earlier releases. */
 static bool is_later_rule_at_default(const struct balance_rule *r, size_t i)
 {
     struct balance_rule preset = balance_rule_default();

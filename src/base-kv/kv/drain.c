@@ -145,8 +145,7 @@ static void add_quorum_check(struct kv_drain *d, struct kv_replica *r)
 static void quorum_check_done(void *arg, const struct kv_reply *reply)
 {
     struct quorum_check *check = arg;
-    if (reply->outcome != OUTCOME_OK &&
-        reply->outcome != OUTCOME_E_INVALID) /* leaders of older versions do not know the command */
+    if (reply->outcome != OUTCOME_OK)
         atomic_fetch_add(&check->drain->failed_count, 1);
     atomic_fetch_sub(&check->drain->pending_count, 1);
 }

@@ -22,7 +22,7 @@ struct kv_copy_stores {
 };
 
 /* OUTCOME_E_CONFLICT: another backup, a restore or another command is running. OUTCOME_E_INVALID:
- * the leader of a range runs a version that does not know these calls. */
+ * the leader of a range cannot decode the call. */
 typedef void kv_copy_done(void *arg, enum outcome outcome);
 typedef void kv_cut_done(void *arg, enum outcome outcome, uint64_t id);
 

@@ -67,7 +67,7 @@ struct range_descriptor {
     uint64_t middle_skew; /* also local: the bytes by which the halves at the middle differ */
     bool is_ready;        /* the state machine is loaded */
     bool is_joint;
-    bool can_refill; /* its version sends rows to damaged replicas, and reports `rows` */
+    bool can_refill; /* always set: without it, a damaged replica of 0.3.0 deletes itself */
     enum range_rows rows;
     struct range_member member[RANGE_MEMBER_MAX];
     unsigned member_count;

@@ -79,20 +79,12 @@ bool kv_refill_accepts(const struct kv_replica *r, const struct range *range)
     return needs_rows(r) && range->version.boundary >= r->range.version.boundary;
 }
 
-/* A leader of an older version sends rows only to a new member. */
 static void ask(struct kv_replica *r, const struct uuid *node, usec_t now)
 {
-    struct range_descriptor d;
     struct buf id = {0};
     if (!needs_rows(r) || kv_snapshot_receiver_is_running(r) || now < r->recovery.damage.ask_at)
         return;
     r->recovery.damage.ask_at = now + ASK_USEC;
-    if (kv_range_directory_leader_of(r, &d) && !d.can_refill &&
-        kv_repair_is_dispensable(r->loop, &d)) {
-        kv_catch_up_on_deleted(r->home);
-        kv_replica_close(r, /*should_wipe=*/true);
-        return;
-    }
     buf_put_varint(&id, r->id);
     kv_peer_send(r->loop, node, kv_shard(r->home->store, r->range_id), KV_WIRE_FRAME_REFILL, r->tag,
                  NULL, buf_str(&id));

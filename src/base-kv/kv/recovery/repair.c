@@ -61,7 +61,7 @@ static bool is_refillable_route(const void *home, const struct kv_route *route)
     struct range_descriptor d;
     if (!route->is_local && !h->store->recovery.has_unopened_replica)
         return true;
-    if (!kv_range_directory_of_leader(h, route->id, &route->leader, &d) || !d.can_refill ||
+    if (!kv_range_directory_of_leader(h, route->id, &route->leader, &d) ||
         d.rows != RANGE_ROWS_INTACT || uuid_eq(&d.leader, self))
         return false;
     for (const struct range_member *m = d.member; m < d.member + d.member_count; m++)
