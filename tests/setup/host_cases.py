@@ -184,4 +184,7 @@ def test_check_explains_problems(w):
     h.start()
     until(h.ready, "it is not ready")
     r = h.setup("check")
-    assert r.returncode == 0 and "BAD" not in r.stdout, r.said
+    assert r.returncode == 0 and "BAD" not in r.stdout and "upgrade:" not in r.stdout, r.said
+    assert h.ctl("format", "hold").returncode == 0
+    r = h.setup("check")
+    assert r.returncode == 0 and "note  upgrade: the data format is held" in r.stdout, r.said

@@ -153,6 +153,14 @@ check_may_stop() { # only a note: the reasons are problems of other hosts
         hint "restart: do not stop this node now: ${why//$'\n'/; }"
     fi
 }
+check_upgrade() { # what an upgrade has left for the operator to decide
+    local names
+    names=$(api tenant show default | tr '{' '\n' | sed -n '/"source":"upgrade"/s/.*"name":"\([^"]*\)".*/\1/p' | paste -sd ' ')
+    [ -z "$names" ] || hint "upgrade: these settings keep the defaults of an older release: $names; UPGRADE.md says what they do, and bilrostctl tenant set default NAME=false turns one off"
+    if api format | grep -q '"held":true'; then
+        hint "upgrade: the data format is held; bilrostctl format release ends that, and the way back with it"
+    fi
+}
 check_backups() {
     local path
     while read -r path; do
@@ -213,6 +221,7 @@ run_check() {
     check_clock
     check_disk
     check_limits
+    check_upgrade
     check_backups
     check_end
 }

@@ -128,9 +128,6 @@ bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint
 const struct cluster_member *cluster_member_at(const struct cluster_view *s, size_t i);
 size_t cluster_live_count(const struct cluster_view *s);
 
-/* Dead members count too. False until this node has joined. */
-bool cluster_all_know(const struct cluster_view *s, enum format_feature feature);
-
 /* Raises the lowest protocol version of this node. Nodes without that version are no members from
  * then on, and do not accept this node either. */
 void cluster_protocol_min_raise(struct cluster_view *s, uint16_t version);

@@ -27,8 +27,7 @@ struct cluster_parcel_node {
 bool cluster_parcels_are_possible(const struct cluster_link *l);
 
 /* Sends `bytes`, which must stay valid until `arrived` is called, to these other nodes. That happens once,
- * in a later turn, when each node has the parcel, has failed, or has taken no piece for some seconds.
- * All nodes must know FORMAT_CAN_PARCELS. */
+ * in a later turn, when each node has the parcel, has failed, or has taken no piece for some seconds. */
 struct cluster_parcel *cluster_parcel_new(struct cluster_link *l, struct str bytes,
                                           const struct cluster_parcel_node *node, size_t node_count,
                                           void (*arrived)(void *arg), void *arg) must_use;

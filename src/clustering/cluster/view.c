@@ -268,15 +268,6 @@ size_t cluster_live_count(const struct cluster_view *s)
     return s->live_count;
 }
 
-bool cluster_all_know(const struct cluster_view *s, enum format_feature feature)
-{
-    const struct cluster_member *m;
-    for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++)
-        if (m->version_max < format_needs[feature].protocol)
-            return false;
-    return s->is_joined;
-}
-
 bool cluster_is_joined(const struct cluster_view *s)
 {
     return s->is_joined;

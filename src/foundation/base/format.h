@@ -3,9 +3,6 @@
 #pragma once
 
 enum format {
-    FORMAT_FIRST = 1,
-    /* The first that nodes record, so that no older node may return. Earlier features need only the live nodes. */
-    FORMAT_RECORDED = 3,
     /* The last before any default changed. Earlier versions left no mark that would tell them apart. */
     FORMAT_UNMARKED = 5,
     /* That of the previous release, and the oldest that a node writes. */
@@ -13,33 +10,25 @@ enum format {
     FORMAT_NEWEST = 7,
 };
 
+#define FORMAT_PREVIOUS_RELEASE "0.3.0"
+
 enum format_feature {
-#define X(name, format, protocol) FORMAT_CAN_##name,
+#define X(name, text) FORMAT_CAN_##name,
 #include "base/format.def"
 #undef X
 };
 
-static const struct format_need {
-    enum format format;
-    unsigned protocol;
-} format_needs[] = {
-#define X(name, format, protocol) {format, protocol},
-#include "base/format.def"
-#undef X
-};
-
-static inline enum format_feature format_first_feature(enum format format)
+/* A feature leaves format.def with the release after its own, so all of them need the same format. */
+static inline bool format_can(enum format format, enum format_feature feature)
 {
-    enum format_feature feature = 0;
-    while (format_needs[feature].format < format)
-        feature++;
-    return feature;
+    (void)feature;
+    return format >= FORMAT_NEWEST;
 }
 
-/* The protocol version that a recorded format requires of all nodes. */
+/* The protocol version of the first release with this format. A node that has recorded it requires that. */
 static inline unsigned format_protocol(enum format format)
 {
-    return format < FORMAT_RECORDED ? 0 : format_needs[format_first_feature(format)].protocol;
+    return format + 1;
 }
 
 /* The name of the row which says, in gossip and in backups, that a cluster was upgraded from this format. */

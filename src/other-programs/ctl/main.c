@@ -21,6 +21,7 @@
 #include "ctl/import/export.h"
 #include "ctl/backup/founding.h"
 #include "ctl/core/guard.h"
+#include "ctl/commands/format.h"
 #include "ctl/commands/may_stop.h"
 #include "ctl/convert/mosquitto.h"
 #include "ctl/core/passwd.h"
@@ -97,6 +98,8 @@ static int run_special_command(const struct options *o, const struct ctl_command
         return ctl_passwd(argv[0], argv[1], o->request.passwd);
     if (strcmp(c->name, "may-stop") == 0)
         return ctl_may_stop(&o->request, argc > 0 ? argv[0] : NULL, /*is_any=*/c->sub[0] != 0);
+    if (strcmp(c->name, "format") == 0)
+        return ctl_format_hold(&o->request);
     if (strcmp(c->name, "backup") == 0)
         return ctl_backup(&o->request, argv[0], argc > 1 ? argv[1] : NULL);
     if (strcmp(c->sub, "preview") == 0)

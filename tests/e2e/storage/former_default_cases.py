@@ -1,13 +1,18 @@
 """An upgraded cluster keeps the codes of CONNACK, the aliases and the wills of 0.2.0.  SPDX-License-Identifier: Apache-2.0"""
+import json
 import os
+import shutil
+import subprocess
 
 from case_runner import slow
 from clients import PERSISTENT, assert_connect_refused, connected
 from clusters import wait_three_voters
 from connectors import command, queue_node
-from ctl import ctl
+from ctl import ctl_path
+from deadlines import DEADLINE
 from mqtt import Client
 from names import unique_id
+from paths import TOP
 from pictures import device, last_will, read_late_messages, stored, watch
 from ports import refuses_connections
 from releases import FIFTH, install, old_cluster, release, restart_with, upgrade_stopped, wait_switched
@@ -18,6 +23,15 @@ ADVICE = "tenant", "set", "default", "RefuseConnectWhenUnavailable=false", "Pers
 
 def offers_aliases(n):
     return Client(n.port, 5).connect(unique_id(), **PERSISTENT).prop(0x22) is not None
+
+
+def setup_check(w, n):
+    root = os.path.join(n.dir, "root")
+    os.makedirs(root + "/etc/bilrost", exist_ok=True)
+    shutil.copy(n.conf, root + "/etc/bilrost/bilrostd.conf")
+    env = dict(os.environ, BILROSTD=w.args.broker, BILROSTCTL=ctl_path(w))
+    return subprocess.run([os.path.join(TOP, "scripts/shipped/bilrost-setup"), "check", "--root", root],
+                          env=env, capture_output=True, text=True, timeout=DEADLINE, check=False).stdout
 
 
 @slow("old releases")
@@ -59,6 +73,27 @@ def test_backup_of_an_upgraded_node_brings_its_former_defaults(w):
     assert offers_aliases(new)
     restart_with(new, w.args.broker)
     assert offers_aliases(new)
+
+
+@slow("old releases")
+def test_export_carries_former_defaults_to_a_new_cluster(w):
+    old, new = w.node(data=True), queue_node(w, data=True)
+    old.set_api('host = "";')
+    install(old, release(FIFTH))
+    restart_with(old.start().wait_ready(), w.args.broker)
+    command(w, old, "tenant", "add", "acme")
+    exported = old.file("export", command(w, old, "export", "definitions"))
+    with open(exported) as f:
+        settings = {line["name"]: line["settings"] for line in map(json.loads, f) if line["kind"] == "tenant"}
+    assert_equal(settings, {"acme": {}, "default": dict.fromkeys(
+        ("NoLWTWhenServerShuttingDown", "RefuseConnectWhenUnavailable", "PersistentTopicAlias", "ClientIdSlashInRules"), True)})
+
+    assert not json.loads(command(w, old, "--json", "import", exported))["changed"]
+    assert "PersistentTopicAlias" in setup_check(w, old) and "upgrade:" not in setup_check(w, new)
+    assert not offers_aliases(new)
+    command(w, new, "import", exported)
+    assert offers_aliases(new)
+    assert_equal(command(w, new, "export", "definitions"), command(w, old, "export", "definitions"))
 
 
 @slow("old releases")

@@ -49,7 +49,7 @@ def test_hold_of_the_newest_format_is_for_the_next_upgrade(w):
     assert "no way back" in command(w, n, "format", "hold")
     restart_with(n, w.args.broker)
     assert api_get(port, "/format") == {"dataFormat": FORMAT, "newest": FORMAT, "held": True, "waiting": []}
-    command(w, n, "format", "release")
+    command(w, n, "--yes", "format", "release")
     assert not api_get(port, "/format")["held"]
 
 

@@ -86,12 +86,6 @@ bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint
     return m && m->state <= CLUSTER_ST_SUSPECT && (epoch == 0 || m->epoch == epoch);
 }
 
-bool cluster_all_know(const struct cluster_view *s, enum format_feature feature)
-{
-    (void)s, (void)feature;
-    return true;
-}
-
 bool cluster_is_joined(const struct cluster_view *s)
 {
     return s->is_joined;

@@ -129,6 +129,9 @@ REQUESTS = [
 
     Request("GET /cluster"),
     Request("PUT /cluster/survive?failures=1"),
+    Request("GET /format"),
+    Request("PUT /format/hold"),
+    Request("DELETE /format/hold"),
     Request("PUT /cluster/revoked?node_id=" + NOBODY, is_single=True),
     Request("DELETE /cluster/revoked?node_id=" + NOBODY, is_single=True),
     Request("GET /cluster/keyring"),

@@ -56,6 +56,7 @@ static const struct shape {
     {"GET", "/cluster", OBJECT, "nodes"},
     {"GET", "/cluster/keyring", OBJECT, "keys"},
     {"GET", "/cluster/ca", BYTES, "application/x-pem-file"},
+    {"GET", "/format", OBJECT, "dataFormat held"},
     {"GET", "/services", ARRAY, ""},
     {"GET", "/service/landscape", ARRAY, "id"},
     {"GET", "/service/traffic", OBJECT, ""},

@@ -22,7 +22,7 @@ static const struct {
     {"Connectors", "connector"},
     {"Users and tenants", "user acl role tenant ban unban passwd"},
     {"Backups", "backup restore export import"},
-    {"Nodes", "cluster drain undrain founding config enrol"},
+    {"Nodes", "cluster drain undrain format founding config enrol"},
     {"Stores and services", "store range balancer service"},
     {"Help", "help completion manual"},
 };

@@ -12,7 +12,8 @@ static const char *confirmation_of(const struct ctl_command *c, int argc)
 {
     if (strcmp(c->sub, "all") == 0 || strcmp(c->sub, "recover") == 0 ||
         strcmp(c->sub, "purge") == 0 || strcmp(c->name, "restore") == 0 ||
-        strcmp(c->sub, "keep") == 0 || strcmp(c->sub, "salvage") == 0)
+        strcmp(c->sub, "keep") == 0 || strcmp(c->sub, "salvage") == 0 ||
+        (strcmp(c->name, "format") == 0 && strcmp(c->sub, "release") == 0))
         return c->more;
     if ((strcmp(c->name, "queue") == 0 || strcmp(c->name, "connector") == 0) &&
         strcmp(c->sub, "remove") == 0)
@@ -49,7 +50,7 @@ static bool is_change(const struct ctl_command *c)
     return (strcmp(c->method, "GET") != 0 && strcmp(c->method, "NONE") != 0) ||
            strcmp(c->name, "restore") == 0 || strcmp(c->name, "rebalance") == 0 ||
            strcmp(c->sub, "retry") == 0 || strcmp(c->sub, "copy") == 0 ||
-           strstr(c->sub, "generate");
+           strcmp(c->sub, "hold") == 0 || strstr(c->sub, "generate");
 }
 
 /* Rejects empty names of nodes, clients and users for commands that change something.  An empty

@@ -20,8 +20,9 @@ struct listing {
     enum ctl_kind kind;
     ctl_line_fn *fn;
     void *arg;
-    struct buf changes; /* for the next line */
-    struct buf *held;   /* lines that the API gives in no order */
+    const struct codec_json *former_defaults; /* for the tenant `default` */
+    struct buf changes;                       /* for the next line */
+    struct buf *held;                         /* lines that the API gives in no order */
     size_t held_count, held_cap;
 };
 
@@ -155,29 +156,61 @@ void ctl_tenants_deinit(struct ctl_tenants *tenants)
 {
     map_deinit(&tenants->by_name);
     codec_json_free(tenants->answer);
+    codec_json_free(tenants->former_defaults);
 }
 
-/* The values in files belong to their nodes. */
-static int list_tenant(struct listing *l, const struct codec_json *tenant)
+/* Adds the settings of a tenant that have this source, and that it does not inherit, to an object. */
+static int settings_put(const struct ctl_options *o, struct str tenant, struct str source,
+                        struct buf *values)
 {
     struct ctl_draft d = {.method = "GET", .path = "/tenant"};
     struct codec_json *answer = NULL;
-    struct buf values = {0};
-    if (!codec_json_bool(GET(tenant, "inCluster")))
-        return 0;
-    ctl_draft_param(&d, "tenant_id", text_of(tenant, "tenantId"));
-    int r = get(l->options, &d, &answer);
+    ctl_draft_param(&d, "tenant_id", tenant);
+    int r = get(o, &d, &answer);
     for (size_t i = 0; i < codec_json_count(GET(answer, "settings")); i++) {
         const struct codec_json *s = codec_json_at(GET(answer, "settings"), i);
-        if (str_eq(text_of(s, "source"), STR("cluster")) && !codec_json_bool(GET(s, "inherited")))
-            ctl_member_put(&values, text_of(s, "name").p, GET(s, "value"));
+        if (str_eq(text_of(s, "source"), source) && !codec_json_bool(GET(s, "inherited")))
+            ctl_member_put(values, text_of(s, "name").p, GET(s, "value"));
     }
+    codec_json_free(answer);
+    return r;
+}
+
+/* An operator of another tenant does not see `default`. */
+int ctl_export_former_defaults(const struct ctl_options *o, struct ctl_tenants *tenants)
+{
+    if (!ctl_tenants_find(tenants, STR("default")))
+        return 0;
+
+    struct buf values = {0};
+    int r = settings_put(o, STR("default"), STR("upgrade"), &values);
+    if (values.n > 0) {
+        ctl_object_end(&values);
+        tenants->former_defaults = ctl_line_parse(buf_str(&values));
+    }
+    buf_deinit(&values);
+    return r;
+}
+
+/* The values in files belong to their nodes. A new cluster has no former defaults, so the export gives them to
+ * the tenant `default`, from which all others inherit them. */
+static int list_tenant(struct listing *l, const struct codec_json *tenant)
+{
+    struct str name = text_of(tenant, "tenantId"), key;
+    const struct codec_json *former = str_eq(name, STR("default")) ? l->former_defaults : NULL;
+    if (!former && !codec_json_bool(GET(tenant, "inCluster")))
+        return 0;
+
+    struct buf values = {0};
+    const struct codec_json *value;
+    int r = settings_put(l->options, name, STR("cluster"), &values);
+    for (void *at = NULL; codec_json_next(former, &at, &key, &value);)
+        ctl_member_put(&values, key.p, value);
     ctl_object_end(&values);
     ctl_member_put(&l->changes, "name", GET(tenant, "tenantId"));
     buf_put_str(ctl_member_begin(&l->changes, "settings"), buf_str(&values));
     hold(l, NULL);
     buf_deinit(&values);
-    codec_json_free(answer);
     return r;
 }
 
@@ -307,7 +340,7 @@ static int by_text(const void *a, const void *b)
     return str_cmp(buf_str(a), buf_str(b));
 }
 
-int ctl_export_kind(const struct ctl_options *o, enum ctl_kind kind, ctl_line_fn *fn, void *arg)
+static int list_kind(struct listing l)
 {
     static const struct source {
         const char *path, *rows;
@@ -324,21 +357,25 @@ int ctl_export_kind(const struct ctl_options *o, enum ctl_kind kind, ctl_line_fn
         [CTL_RETAINED] = {"/retain", "messages", NULL},
         [CTL_SUBSCRIPTION] = {"/subs", "subscriptions", NULL},
     };
-    const struct source *s = &sources[kind];
-    struct listing l = {.options = o, .kind = kind, .fn = fn, .arg = arg};
+    const struct source *s = &sources[l.kind];
     int r = s->list_item ? list_items(&l, s->path, s->rows, s->list_item)
                          : list_pages(&l, s->path, s->rows, false);
-    if (r == 0 && kind == CTL_RETAINED)
+    if (r == 0 && l.kind == CTL_RETAINED)
         r = list_pages(&l, s->path, s->rows, /*has_dollar=*/true);
     if (l.held_count > 1)
         qsort(l.held, l.held_count, sizeof *l.held, by_text);
     for (size_t i = 0; i < l.held_count; i++) {
         if (r == 0)
-            fn(arg, buf_str(&l.held[i]));
+            l.fn(l.arg, buf_str(&l.held[i]));
         buf_deinit(&l.held[i]);
     }
     mem_free(l.held);
     return r;
+}
+
+int ctl_export_kind(const struct ctl_options *o, enum ctl_kind kind, ctl_line_fn *fn, void *arg)
+{
+    return list_kind((struct listing){.options = o, .kind = kind, .fn = fn, .arg = arg});
 }
 
 /* After any refusal the line counts as new. Its own request then tells the reason. */
@@ -432,8 +469,14 @@ int ctl_export(const struct ctl_options *o, const char *kind)
 
     struct output out = {.kind = first};
     int r = ctl_export_tenants(o, &out.tenants);
+    if (r == 0 && first == CTL_TENANT)
+        r = ctl_export_former_defaults(o, &out.tenants);
     for (; r == 0 && out.kind < end; out.kind++)
-        r = ctl_export_kind(o, out.kind, print_line, &out);
+        r = list_kind((struct listing){.options = o,
+                                       .kind = out.kind,
+                                       .fn = print_line,
+                                       .arg = &out,
+                                       .former_defaults = out.tenants.former_defaults});
     print_warnings(&out);
 
     ctl_tenants_deinit(&out.tenants);

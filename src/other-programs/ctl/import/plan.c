@@ -68,6 +68,8 @@ static bool is_relevant(const struct import *import, enum ctl_kind kind)
 int ctl_import_plan_read_cluster(struct import *import)
 {
     int r = ctl_export_tenants(import->options, &import->tenants);
+    if (r == 0 && import->has_kind[CTL_TENANT])
+        r = ctl_export_former_defaults(import->options, &import->tenants);
     for (enum ctl_kind kind = 0; r == 0 && kind < CTL_RETAINED; kind++) {
         if (!is_relevant(import, kind))
             continue;
@@ -168,6 +170,44 @@ static bool queue_adapt(struct pair *p)
     return true;
 }
 
+static bool is_same_value(const struct codec_json *a, const struct codec_json *b)
+{
+    if (!a || !b)
+        return false;
+
+    struct buf first = {0}, second = {0};
+    codec_json_print(a, &first);
+    codec_json_print(b, &second);
+    bool is_same = str_eq(buf_str(&first), buf_str(&second));
+    buf_deinit(&first);
+    buf_deinit(&second);
+    return is_same;
+}
+
+/* An export has the former defaults of its cluster. That cluster needs no change to keep them. */
+static bool tenant_adapt(struct pair *p)
+{
+    const struct codec_json *former = p->import->tenants.former_defaults, *value;
+    if (!former || !str_eq(text_of(p->wanted, "name"), STR("default")))
+        return true;
+
+    struct buf settings = {0};
+    struct str key;
+    for (void *at = NULL; codec_json_next(GET(p->wanted, "settings"), &at, &key, &value);) {
+        if (!is_same_value(GET(former, key.p), value))
+            ctl_member_put(&settings, key.p, value);
+    }
+
+    /* The cluster has no record for `default` until an operator sets something. */
+    if (settings.n == 0 && !p->current)
+        p->current =
+            ctl_line_parse(STR("{\"kind\":\"tenant\",\"name\":\"default\",\"settings\":{}}"));
+    ctl_object_end(&settings);
+    buf_put_str(ctl_member_begin(&p->changes, "settings"), buf_str(&settings));
+    buf_deinit(&settings);
+    return true;
+}
+
 static bool connector_adapt(struct pair *p)
 {
     return !p->current ||
@@ -206,7 +246,8 @@ static bool mark_needs(struct pair *p, const struct codec_json *line)
 
 static bool plan_wanted(struct pair *p, uint8_t *out_action)
 {
-    static bool (*const adapt[CTL_KIND_COUNT])(struct pair * p) = {[CTL_USER] = user_adapt,
+    static bool (*const adapt[CTL_KIND_COUNT])(struct pair * p) = {[CTL_TENANT] = tenant_adapt,
+                                                                   [CTL_USER] = user_adapt,
                                                                    [CTL_BAN] = ban_adapt,
                                                                    [CTL_QUEUE] = queue_adapt,
                                                                    [CTL_CONNECTOR] =

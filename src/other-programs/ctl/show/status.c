@@ -5,6 +5,7 @@
 #include "ctl/show/status.h"
 
 #include "ctl/show/connector.h"
+#include "base/escape.h"
 #include "base/usec.h"
 #include "ctl/core/json.h"
 #include "ctl/core/node_name.h"
@@ -130,6 +131,27 @@ static void show_summary(const struct codec_json *status, struct buf *out)
         show_survival(GET(status, "survives"), out);
     show_last_backup(GET(status, "lastBackup"), out);
     show_last_scrub(GET(status, "nodes"), out);
+}
+
+static void show_format_hold(const struct codec_json *status, struct buf *out)
+{
+    const struct codec_json *features = GET(status, "heldFeatures");
+    if (!features)
+        return;
+
+    buf_printf(out, "data format %llu is held", number_of(status, "dataFormat"));
+    if (codec_json_count(features) == 0) {
+        buf_put_str(out, STR(" for the next upgrade\n"));
+        return;
+    }
+
+    buf_put_str(out,
+                STR(", so each node can go back. These wait for bilrostctl format release:\n"));
+    for (size_t i = 0; i < codec_json_count(features); i++) {
+        buf_put_str(out, STR("  "));
+        escape_put(out, codec_json_text(codec_json_at(features, i)));
+        buf_put_u8(out, '\n');
+    }
 }
 
 static bool has_zones(const struct codec_json *status)
@@ -321,6 +343,7 @@ bool ctl_show_status(const struct codec_json *status, struct buf *out)
     show_headline(status, out);
     bool is_critical = show_alarms(alarms, out);
     show_summary(status, out);
+    show_format_hold(status, out);
     buf_put_u8(out, '\n');
     ctl_table_begin(&t, has_zones(status) ? NODE_COLUMNS "|ZONE" : NODE_COLUMNS);
     for (size_t i = 0; i < codec_json_count(members); i++) { /* they are sorted by name */

@@ -26,6 +26,7 @@
 #define READ_USEC (30 * USEC_SEC) /* enough for a new leader */
 #define SETTINGS "settings"
 #define FORMAT_MARK "format." /* and its number */
+#define FIRST_MARKED_FORMAT 3u
 
 static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BALANCER_RULE};
 
@@ -34,7 +35,7 @@ static unsigned format_of_mark(struct str name)
 {
     bool is_mark = name.n == sizeof FORMAT_MARK && str_has_prefix(name, STR(FORMAT_MARK));
     unsigned format = is_mark ? (unsigned)(name.p[name.n - 1] - '0') : 0;
-    return format >= FORMAT_RECORDED && format <= FORMAT_NEWEST ? format : 0;
+    return format >= FIRST_MARKED_FORMAT && format <= FORMAT_NEWEST ? format : 0;
 }
 
 /* The format from which a row of the settings says that the cluster was upgraded; 0 for other rows. */
@@ -424,7 +425,7 @@ static void restore_check_done(void *arg)
 static unsigned take_format_mark(struct str names, struct buf *out_stores)
 {
     struct str name;
-    unsigned format = FORMAT_FIRST;
+    unsigned format = 1;
     while (names.n && str_next(&names, ' ', &name))
         if (format_of_mark(name) != 0)
             format = format_of_mark(name);
@@ -450,7 +451,7 @@ static struct stores_restore *restore_new(struct api_request *req, unsigned *out
         api_reply_text(req, 404,
                        "this node does not know all stores of the backup: upgrade it first");
     else if (format > api->conf.data_format->in_use)
-        api_reply_old_nodes(req, format_first_feature(format));
+        api_reply_old_format(req);
     else if (!is_confirmed)
         api_reply_text(req, 400,
                        "confirm must be replaces-all: the contents of these stores are replaced");

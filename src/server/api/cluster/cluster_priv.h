@@ -12,6 +12,11 @@ void api_put_members(const struct api *api, struct buf *b);
 /* Begins the object of a server, in the format of BifroMQ. m: NULL for an unknown node. */
 void api_put_server(const struct uuid *node, const struct cluster_member *m, struct buf *b);
 
+/* ---- format.c ---- */
+
+/* Adds the list of features that wait for the newest data format. */
+void api_put_waiting_features(const struct api *api, const char *name, struct buf *b);
+
 /* ---- store.c ---- */
 
 /* The i-th store name; NULL after the last. */

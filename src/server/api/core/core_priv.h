@@ -233,9 +233,10 @@ void api_reply_valid(struct api_request *req);
 
 /* ---- upgrade.c ---- */
 
-/* Sends a 409 that names the nodes without it. */
-void api_reply_old_nodes(struct api_request *req, enum format_feature need);
-/* While a node lacks it, does the same and returns false. */
+bool api_is_format_held(const struct api *api);
+/* Sends a 409 that says why the cluster has not switched to the newest data format. */
+void api_reply_old_format(struct api_request *req);
+/* While the format lacks the feature, does the same and returns false. */
 must_use bool api_require_upgraded(struct api_request *req, enum format_feature need);
 
 /* ---- json.c ---- */

@@ -210,6 +210,8 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_text(b, "commit", str_of(version_commit));
     api_put_text(b, "durability", str_of(c->durability));
     api_put_number(b, "dataFormat", c->data_format->in_use);
+    if (api_is_format_held(api))
+        api_put_waiting_features(api, "heldFeatures", b);
     put_readiness(c, b);
     put_alarms(api, b);
     api_put_local_addresses(api, b);

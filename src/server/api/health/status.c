@@ -155,7 +155,7 @@ static void data_format_alarm(struct api_status *s)
     const struct api_conf *c = &s->request->api->conf;
     const struct uuid *node = &c->data_format->awaited_node;
     if (uuid_is_zero(node) || cluster_is_live(c->cluster_view, node, /*epoch=*/0) ||
-        api_status_is_isolated(s))
+        api_status_is_isolated(s) || api_is_format_held(s->request->api))
         return;
 
     char id[UUID_TEXT];

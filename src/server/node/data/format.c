@@ -27,6 +27,8 @@
 #include "stores/stores.h"
 
 static_assert(FORMAT_NEWEST == ENGINE_DIR_FORMAT, "the directory accepts each format");
+static_assert(FORMAT_NEWEST == FORMAT_PREVIOUS + 1, "a release has at most one new format");
+static_assert(FORMAT_NEWEST + 1 == CLUSTER_PROTOCOL, "format_protocol relies on it");
 
 /* A starting node waits this long for a switch that no known node prevents. */
 #define PENDING_USEC_MAX (5 * USEC_SEC)

@@ -3,7 +3,7 @@
  *
  * In a cluster, the hold is a shared row with the number of the format. The previous release stores and
  * spreads such a row without knowing it, so the hold survives a way back. The row ends with its format:
- * a hold that has come too late, or with a backup, does not hold the next one.
+ * a hold that has come too late does not hold the next one.
  *
  * A node without a cluster has the file HOLD_FORMAT instead. An operator can create that file before the
  * upgrade, when no node knows the command yet. A node of a cluster turns it into the row. */
