@@ -1,9 +1,9 @@
-/* A command that only older versions send; it is still in their logs.
+/* A command that only format 1 wrote; it may still be in a log.
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
 #include "codec/record.h"
-#include "retain/retain_priv.h"
+#include "retain/rows/retain_priv.h"
 
 /* Removes up to max messages of a tenant that were set more than age_sec ago. The reply is their
  * number as a varint; 0 when none is left. */

@@ -6,7 +6,7 @@
  * continue with the next topic; no topic before a certain key can match; no later topic can match.
  *
  * Invariant: the target of a seek is greater than the current topic, so the search ends. */
-#include "retain/retain_priv.h"
+#include "retain/rows/retain_priv.h"
 
 #include "codec/topic.h"
 

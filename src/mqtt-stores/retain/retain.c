@@ -11,7 +11,8 @@
 #include "base/hlc.h"
 #include "base/mem.h"
 #include "codec/record.h"
-#include "retain/retain_priv.h"
+#include "retain/legacy/expire_priv.h"
+#include "retain/rows/retain_priv.h"
 
 #define STATE_SEED 0x7265746e /* fixed, because processes compare state hashes */
 #define COLLECT_MAX 1000u     /* limit for the expired messages that one command removes */
@@ -290,41 +291,6 @@ static void apply_collect(struct retain_machine *m, uint64_t now_ms, struct rang
     }
 }
 
-/* Deletes up to `max` messages of a tenant that are older than age_sec. The reply is their number.
- * Only logs of older versions have this command. */
-static void apply_expire(struct retain_machine *m, struct codec_cursor c, uint64_t now_ms,
-                         struct range_out *out)
-{
-    struct codec_field f;
-    struct str tenant = STR("");
-    uint64_t age_sec = 0, max = 0, removed = 0;
-    while (codec_record_next(&c, &f)) {
-        if (f.tag == RETAIN_TAG_TENANT && f.is_bytes)
-            tenant = f.bytes;
-        else if (f.tag == RETAIN_TAG_AGE)
-            age_sec = f.u64;
-        else if (f.tag == RETAIN_TAG_MAX)
-            max = f.u64;
-    }
-    if (c.bad)
-        return;
-    struct buf from = {0}, to = {0};
-    retain_key_tenant(&from, &to, tenant);
-    struct skip_node *n = skip_seek(&m->items, buf_str(&from));
-    while (n != NULL && removed < max && str_cmp(n->key, buf_str(&to)) < 0) {
-        struct retain_item *item = container_of(n, struct retain_item, node);
-        n = n->next[0];
-        if (item->tenant != NULL && age_sec <= UINT32_MAX &&
-            hlc_ms(item->hlc) + age_sec * 1000 < now_ms) {
-            delete_item_and_row(m, item, out);
-            removed++;
-        }
-    }
-    buf_put_varint(&out->reply, removed);
-    buf_deinit(&from);
-    buf_deinit(&to);
-}
-
 static void machine_apply(void *arg, const struct range_apply *in, struct range_out *out)
 {
     struct retain_machine *m = arg;
@@ -338,7 +304,7 @@ static void machine_apply(void *arg, const struct range_apply *in, struct range_
     else if (kind == RETAIN_KIND_COLLECT)
         apply_collect(m, hlc_ms(in->hlc), out);
     else if (kind == RETAIN_KIND_EXPIRE)
-        apply_expire(m, c, hlc_ms(in->hlc), out);
+        retain_legacy_apply_expire(m, c, hlc_ms(in->hlc), delete_item_and_row, out);
 }
 
 /* ---- queries --------------------------------------------------------------------------------- */

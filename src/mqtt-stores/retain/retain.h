@@ -47,7 +47,7 @@ struct retain_message {
     struct str props;
     struct str publisher; /* identifies the publisher, for No Local and logs */
     uint64_t hlc;         /* time of the publish; 0 in a command: the clock of the leader */
-    /* In a command: a stored message with a later time stays. 0: `hlc`. Needs format 6. */
+    /* In a command: a stored message with a later time stays. 0: `hlc`. */
     uint64_t replaces_until;
     uint32_t expiry_sec; /* seconds after hlc; UINT32_MAX: never */
     uint8_t qos;
@@ -60,8 +60,7 @@ void retain_command_begin(struct buf *out);
 void retain_command_set(struct buf *out, struct str tenant, const struct retain_message *m,
                         uint64_t topic_max, uint64_t byte_max);
 
-/* Clears the topic of m, and leaves a tombstone. Replicas of released versions leave none, and could
- * then decide differently about later commands. */
+/* Clears the topic of m, and leaves a tombstone. */
 void retain_command_clear(struct buf *out, struct str tenant, const struct retain_message *m);
 
 /* Sets m only if its topic has a message. The reply has three bytes; the second one is the result:
@@ -70,8 +69,7 @@ void retain_command_replace(struct buf *out, struct str tenant, const struct ret
                             uint64_t byte_max);
 
 /* The reply of a set command has one byte for each set, in order: 0 (retained or cleared) or enum
- * retain_outcome. Logs of older versions have expire commands, whose reply is the number of removed
- * messages. The reply is empty when the command cannot be decoded. */
+ * retain_outcome. The reply is empty when the command cannot be decoded. */
 
 /* --- queries */
 

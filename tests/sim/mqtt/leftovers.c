@@ -6,7 +6,7 @@
 #include "dist/index.h"
 #include "kv/replica/replica_priv.h"
 #include "node/process/node_priv.h"
-#include "retain/retain_priv.h"
+#include "retain/rows/retain_priv.h"
 #include "sim/mqtt/simulation.h"
 #include "stores/core/stores_priv.h"
 

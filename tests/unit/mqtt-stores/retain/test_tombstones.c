@@ -2,7 +2,7 @@
 #include <stdio.h>
 
 #include "base/hlc.h"
-#include "retain/retain_priv.h"
+#include "retain/rows/retain_priv.h"
 #include "unit/unit.h"
 
 #define TENANT STR("acme")

@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/must.h"
 #include "codec/record.h"
-#include "retain/retain_priv.h"
+#include "retain/rows/retain_priv.h"
 
 #define KIND_VALUE 0xE8
 #define KIND_TOMBSTONE 0xE9
