@@ -59,7 +59,7 @@ struct mapping *definition_connector_mapping_new(const struct definition_connect
 /* Tells whether each HTTP request has one message or record. */
 bool definition_connector_is_single(const struct definition_connector *c);
 
-/* Tells whether a definition or patch has a key that the programs of data format 4 ignore. */
+/* Tells whether a definition or patch has a key that came after data format 4. Revisions depend on it. */
 bool definition_connector_has_later_key(const struct codec_json *j);
 
 /* Tells whether a definition has a key that the programs of data format 5 do not know. */

@@ -7,7 +7,7 @@
 #include "codec/json.h"
 
 /* A new operator without roles and rules gets this role. A user that has nothing else cannot connect
- * as a client. The role needs no record, so older versions allow it no topic either. */
+ * as a client. The role needs no record. */
 #define DEFINITION_CONSOLE_ROLE "console-only"
 
 /* Follows the name of a user for which definition_user_becomes_operator_and_device holds. */

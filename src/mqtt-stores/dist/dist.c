@@ -114,14 +114,14 @@ void dist_command_begin(struct buf *out)
     codec_record_begin(out, KIND_COMMAND, VERSION);
 }
 
-void dist_command_add(struct buf *out, const struct dist_route *r, uint32_t member_max)
+void dist_command_add(struct buf *out, const struct dist_route *r)
 {
-    dist_wire_put(out, TAG_ADD, r, member_max);
+    dist_wire_put(out, TAG_ADD, r);
 }
 
 void dist_command_del(struct buf *out, const struct dist_route *r)
 {
-    dist_wire_put(out, TAG_DEL, r, /*member_max=*/0);
+    dist_wire_put(out, TAG_DEL, r);
 }
 
 /* Reads the head of a record. Returns true if it has this kind and a known version. */
@@ -173,7 +173,7 @@ static uint8_t apply_operation(struct machine *m, const struct codec_field *f,
     if (f->tag == TAG_ADD) {
         m->value.n = 0;
         codec_record_begin(&m->value, KIND_ROW, VERSION);
-        dist_wire_put(&m->value, TAG_ADD, &r, /*member_max=*/0);
+        dist_wire_put(&m->value, TAG_ADD, &r);
         range_out_put(out, buf_str(&m->key), buf_str(&m->value));
     } else {
         range_out_del(out, buf_str(&m->key));
@@ -292,7 +292,7 @@ void dist_query_match(struct buf *out, struct str tenant, struct str topic,
     codec_record_begin(out, KIND_MATCH, VERSION);
     codec_record_bytes(out, TAG_TENANT, tenant);
     codec_record_bytes(out, TAG_TOPIC, topic);
-    codec_record_u64(out, TAG_ROWS, 1);
+    codec_record_u64(out, TAG_ROWS, 1); /* without this, 0.3.0 returns all routes at once */
     codec_record_u64(out, TAG_MEMBERS, members);
 }
 
@@ -325,7 +325,6 @@ struct request {
     struct uuid node;
     uint64_t epoch, cursor, route_max;
     struct str tenant, topic, from, group;
-    bool reads_rows;  /* an older node does not */
     uint64_t members; /* enum dist_match_members */
 };
 
@@ -350,8 +349,6 @@ static bool request_decode(struct codec_cursor *c, struct request *out)
             out->cursor = f.u64;
         else if (f.tag == TAG_MAX)
             out->route_max = f.u64;
-        else if (f.tag == TAG_ROWS)
-            out->reads_rows = true;
         else if (f.tag == TAG_MEMBERS)
             out->members = f.u64;
     }
@@ -365,14 +362,11 @@ struct collect {
     uint64_t count;
 };
 
-/* Adds the removal of this route to the command, if it belongs to the requested process. The zero
- * node selects the routes of persistent sessions. */
+/* Adds the removal of this route to the command, if it belongs to the requested process. */
 static void collect_route(void *arg, const struct dist_route *r)
 {
     struct collect *c = arg;
-    bool is_inbox = uuid_is_zero(&c->q->node);
-    if (is_inbox != (r->kind == DIST_KIND_INBOX) ||
-        (!is_inbox && (r->epoch != c->q->epoch || !uuid_eq(&r->node, &c->q->node))))
+    if (r->kind == DIST_KIND_INBOX || r->epoch != c->q->epoch || !uuid_eq(&r->node, &c->q->node))
         return;
     if (!is_in_range(c->machine, r->tenant, r->filter))
         return;
@@ -403,26 +397,6 @@ bool dist_reply_collect(struct str reply, uint64_t *out_at, struct str *out_comm
     *out_at = codec_cursor_varint(&c);
     *out_command = codec_cursor_bytes(&c, codec_cursor_left(&c));
     return !c.bad;
-}
-
-bool dist_command_select(struct buf *out, struct str command, uint64_t incarnation_min,
-                         uint64_t incarnation_max)
-{
-    struct codec_cursor c = codec_cursor_of(command);
-    struct codec_field f;
-    struct dist_route r;
-    uint32_t member_max;
-    size_t count = 0;
-    if (!read_head(&c, KIND_COMMAND))
-        return false;
-    dist_command_begin(out);
-    while (codec_record_next(&c, &f))
-        if (f.tag == TAG_DEL && f.is_bytes && dist_wire_decode(f.bytes, &r, &member_max) &&
-            r.incarnation >= incarnation_min && r.incarnation <= incarnation_max) {
-            dist_command_del(out, &r);
-            count++;
-        }
-    return count > 0;
 }
 
 static void query_stat(const struct machine *m, const struct request *q, struct buf *reply)
@@ -456,7 +430,7 @@ static void put_receiver(struct buf *reply, struct dist_route *r, const struct d
 {
     dist_receiver_to_route(c, r);
     if (dist_receiver_is_live(c))
-        dist_wire_put(reply, TAG_ADD, r, /*member_max=*/0);
+        dist_wire_put(reply, TAG_ADD, r);
 }
 
 /* Appends the first member that is persistent, or the first with QoS 1 or 2. */
@@ -524,13 +498,13 @@ static void put_filter(struct machine *m, const struct request *q, struct buf *r
         first.kind = DIST_KIND_NODE;
         first.node = n->uuid;
         first.epoch = n->epoch;
-        dist_wire_put(reply, TAG_ADD, &first, /*member_max=*/0);
+        dist_wire_put(reply, TAG_ADD, &first);
     }
 
     const struct dist_receiver *c = dist_filter_receivers(f);
     bool is_large =
         dist_filter_receiver_count(f) > MATCH_RECEIVERS_MAX || reply->n > ROWS_BYTES_MAX;
-    if (c != NULL && is_large && q->reads_rows) {
+    if (c != NULL && is_large) {
         put_rows_and_nodes(m, reply, f, &r);
     } else {
         for (; c != NULL; c = dist_receiver_next(c))
@@ -574,7 +548,7 @@ bool dist_reply_match(struct dist_reply_cursor *c, struct dist_route *out)
 void dist_query_summary(struct buf *out, const struct dist_route *group, bool wants_member)
 {
     codec_record_begin(out, KIND_SUMMARY, VERSION);
-    dist_wire_put(out, TAG_GROUP, group, /*member_max=*/0);
+    dist_wire_put(out, TAG_GROUP, group);
     codec_record_u64(out, TAG_MAX, wants_member);
 }
 
@@ -589,7 +563,7 @@ static int query_summary(const struct machine *m, const struct request *q, struc
     buf_put_u32(reply, s.member_count);
     buf_put_u8(reply, s.has_acknowledging);
     if (s.persistent.kind != 0 && q->route_max > 0)
-        dist_wire_put(reply, TAG_ADD, &s.persistent, /*member_max=*/0);
+        dist_wire_put(reply, TAG_ADD, &s.persistent);
     return 0;
 }
 
@@ -698,7 +672,7 @@ static void hash_route(void *arg, const struct dist_route *r)
         return;
 
     h->encoded.n = 0;
-    dist_wire_put(&h->encoded, TAG_ADD, r, /*member_max=*/0);
+    dist_wire_put(&h->encoded, TAG_ADD, r);
     h->sum += hash_bytes(h->encoded.p, h->encoded.n,
                          STATE_SEED); /* the sum does not depend on the order */
 }

@@ -39,8 +39,7 @@ void dist_key_tenant(struct buf *from, struct buf *to, struct str tenant);
 /* ---- commands: one has any number of operations on keys of one range ---- */
 
 void dist_command_begin(struct buf *out);
-/* member_max is the limit of dist_index_add (MaxSharedGroupMembers of the tenant). */
-void dist_command_add(struct buf *out, const struct dist_route *r, uint32_t member_max);
+void dist_command_add(struct buf *out, const struct dist_route *r);
 void dist_command_del(struct buf *out, const struct dist_route *r);
 
 /* The reply has one byte per operation, in order: 0, a value of enum dist_outcome, or
@@ -50,18 +49,12 @@ void dist_command_del(struct buf *out, const struct dist_route *r);
 
 /* ---- queries ---- */
 
-/* Requests the routes of a dead process as a command to propose. The zero node stands for all
- * persistent sessions, whose routes a restore replaces. Ask the leader with at = 0, and again with
- * the `at` of each reply until that is 0. One reply has about route_max routes. The
- * command is empty if none were found. */
+/* Requests the routes of a dead process as a command to propose. Ask the leader with at = 0, and again
+ * with the `at` of each reply until that is 0. One reply has about route_max routes. The command is
+ * empty if none were found. */
 void dist_query_collect(struct buf *out, const struct uuid *node, uint64_t epoch, uint64_t at,
                         uint32_t route_max);
 must_use bool dist_reply_collect(struct str reply, uint64_t *out_at, struct str *out_command);
-
-/* Appends a command with those removals of such a command whose incarnation is within the bounds.
- * Returns false if there are none. */
-must_use bool dist_command_select(struct buf *out, struct str command, uint64_t incarnation_min,
-                                  uint64_t incarnation_max);
 
 /* Requests up to row_max rows of a range, from this key on. */
 void dist_query_rows(struct buf *out, struct str from, uint32_t row_max);
@@ -73,16 +66,15 @@ void dist_query_stat(struct buf *out, struct str tenant);
 must_use bool dist_reply_stat(struct str reply, struct dist_tenant_stat *out);
 
 /* Requests dist_summary_of from the range of dist_key. The persistent member is left out unless it is
- * wanted. A node of release 0.3.0 or older refuses this query as invalid. */
+ * wanted. A node of 0.3.0 refuses this query as invalid. */
 void dist_query_summary(struct buf *out, const struct dist_route *group, bool wants_member);
 /* The texts of *out are views into the reply. */
 must_use bool dist_reply_summary(struct str reply, struct dist_summary *out);
 
-/* What a match returns of a group with many persistent members. An older node returns all. */
+/* What a match returns of a group with many persistent members. */
 enum dist_match_members {
-    DIST_MEMBERS_ALL,
-    DIST_MEMBERS_FOR_QUEUE, /* one persistent member, which makes a publisher use the queue */
-    DIST_MEMBERS_SAMPLE,    /* DIST_MEMBER_SAMPLE_SIZE, and one with QoS 1 or 2 if there is one */
+    DIST_MEMBERS_FOR_QUEUE = 1, /* one persistent member, which makes a publisher use the queue */
+    DIST_MEMBERS_SAMPLE, /* DIST_MEMBER_SAMPLE_SIZE, and one with QoS 1 or 2 if there is one */
 };
 
 /* Requests the routes that match this topic, for a node without a replica. Read them with

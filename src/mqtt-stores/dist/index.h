@@ -152,7 +152,8 @@ void dist_index_free(struct dist_index *index);
 
 #define DIST_OWNER_HOST 1 /* for the other owners see owner.h */
 
-/* Adds or replaces a route. member_max: limit for the members of a shared group; 0: none. Returns
+/* Adds or replaces a route. member_max: limit for the members of a shared group, which only
+ * commands of formats 1 to 3 have; 0: none. Returns
  * 0, DIST_E_OLD, _FULL or _INVALID. A route of another owner is replaced whatever its incarnation,
  * except that the host does not replace a route whose range is on this node. */
 must_use int dist_index_add(struct dist_index *index, uint32_t owner, const struct dist_route *r,

@@ -106,7 +106,7 @@ struct step {
 static void collect(struct step *step, struct buf *list, const struct dist_route *r)
 {
     if (step->count++ < STEP_REMOVALS)
-        dist_wire_put(list, TAG_ROUTE, r, /*member_max=*/0);
+        dist_wire_put(list, TAG_ROUTE, r);
 }
 
 static void remove_routes(struct dist_index *index, struct buf *list, bool is_lost)

@@ -26,7 +26,7 @@ enum {
 
 struct entry {
     struct dist_route route;
-    uint32_t member_max;
+    uint32_t member_max; /* only in additions of formats 1 to 3 */
 };
 
 static const struct codec_layout layout[] = {
@@ -45,9 +45,9 @@ static const struct codec_layout layout[] = {
     CODEC_LAYOUT(struct entry, TAG_MEMBER_MAX, member_max),
 };
 
-void dist_wire_put(struct buf *out, uint32_t tag, const struct dist_route *r, uint32_t member_max)
+void dist_wire_put(struct buf *out, uint32_t tag, const struct dist_route *r)
 {
-    struct entry e = {*r, member_max};
+    struct entry e = {.route = *r};
     size_t opened = codec_record_open(out, tag);
     codec_layout_put(out, layout, countof(layout), &e);
     codec_record_close(out, opened);

@@ -7,7 +7,7 @@
 #include "dist/index.h"
 
 /* Appends the fields of a route as a bytes field `tag`. Fields that are 0 or empty are left out. */
-void dist_wire_put(struct buf *out, uint32_t tag, const struct dist_route *r, uint32_t member_max);
+void dist_wire_put(struct buf *out, uint32_t tag, const struct dist_route *r);
 
 /* Decodes a route; its texts are views. Returns false if the encoding is damaged. The values are
  * not checked. */

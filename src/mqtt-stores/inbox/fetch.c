@@ -1,6 +1,7 @@
 /* Names the rows that a reader of a queue needs.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "inbox/groups/group_priv.h"
+#include "inbox/legacy/legacy_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/queues/payload_priv.h"
@@ -91,22 +92,12 @@ static void select_lane(struct selection *rows, uint64_t seq)
     }
 }
 
-/* Selects the items from seq on whose messages have at most byte_max bytes, at least one. */
 static void select_items(struct selection *rows, uint64_t seq, uint64_t byte_max)
 {
-    const struct inbox_session *s = rows->s;
-    const struct inbox_ring *ring = &s->live->queue;
-    uint64_t bytes = 0;
-    for (size_t i = 0; i < ring->count && rows->left > 0; i++) {
-        const struct inbox_item *item = inbox_ring_at(ring, i);
-        uint64_t item_seq = s->acked + 1 + i;
-        if (item_seq < seq || item->phase != INBOX_PHASE_QUEUED)
-            continue;
-        bytes += item->size;
-        if (bytes > byte_max && rows->end != 0)
-            return;
+    struct inbox_legacy_search search = {.seq = seq, .byte_max = byte_max};
+    while (rows->left > 0 && inbox_legacy_item_next(rows->s, &search, &seq)) {
         rows->letter = INBOX_ROW_OLD_MESSAGE;
-        select_span(rows, item_seq, item_seq + 1);
+        select_span(rows, seq, seq + 1);
     }
 }
 

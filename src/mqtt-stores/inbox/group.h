@@ -7,7 +7,7 @@
  * the credit that it has given. They return to the queue when the member leaves or its process dies.
  *
  * A member is named by an inbox_ref with the attach_seq of its join. It fetches its leases with
- * inbox_query_fetch, where seq is their number. All of this needs format 3. */
+ * inbox_query_fetch, where seq is their number. */
 #pragma once
 
 #include "inbox/inbox.h"
@@ -17,9 +17,9 @@
 #define INBOX_LANES 256u
 #define INBOX_LANE_SHIFT 56 /* a seq has the lane in its top byte */
 
-/* What a member may take. Roles need format 4, and in a named queue format 5. */
+/* What a member may take. */
 enum inbox_role {
-    INBOX_ROLE_NONE, /* the rules of the format before apply to it */
+    INBOX_ROLE_NONE, /* it joined before format 4, or a named queue before format 5 */
     INBOX_ROLE_ACKNOWLEDGING,
     INBOX_ROLE_VIEWER, /* QoS 0; it gets no leases, as others can acknowledge them */
     INBOX_ROLE_TAKER,  /* QoS 0; it becomes a viewer when an acknowledging member joins */
@@ -35,8 +35,7 @@ struct inbox_join {
     uint64_t credit;
     uint64_t version; /* of a named queue: INBOX_E_CONFLICT if it has another one */
     enum inbox_role role;
-    uint32_t member_max;  /* not 0, in format 4: INBOX_E_FULL if it has so many other members */
-    bool takes_due_first; /* format 5: a failed message that is due waits again only for others */
+    uint32_t member_max; /* not 0: INBOX_E_FULL if it has so many other members */
 };
 /* The reply has incarnation and attach_seq, and in `next` the number of the next lease. */
 void inbox_command_join(struct buf *out, const struct inbox_join *j);
@@ -58,7 +57,7 @@ struct inbox_progress {
 void inbox_command_progress(struct buf *out, const struct inbox_progress *p);
 /* size: the length of the encoded message. */
 void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size);
-/* The other ways in which a lease ends. They need format 4. */
+/* The other ways in which a lease ends. */
 enum inbox_verdict {
     INBOX_VERDICT_DEAD = 1, /* finished as a dead letter */
     INBOX_VERDICT_FAILED,   /* it returns, and counts as a failure */
@@ -71,8 +70,7 @@ enum inbox_verdict {
 void inbox_verdict_put(struct buf *list, enum inbox_verdict verdict);
 /* Describes the message of the next verdict for operators. */
 void inbox_label_put(struct buf *list, struct str label);
-/* Returns the leases from `first` to `last`, and skips those of these numbers that are not given out yet.
- * Needs format 5. */
+/* Returns the leases from `first` to `last`, and skips those of these numbers that are not given out yet. */
 void inbox_unused_put(struct buf *list, uint64_t first, uint64_t last);
 void inbox_pinned_put(struct buf *list, uint64_t number);
 

@@ -9,6 +9,7 @@
  * The machine never reads the engine. Its only clock is the time of the command. */
 #include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
+#include "inbox/legacy/legacy_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/groups/named_priv.h"
 #include "inbox/queues/payload_priv.h"
@@ -142,7 +143,7 @@ static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, struct str f
         [INBOX_K_ATTACH] = inbox_apply_attach,   [INBOX_K_DETACH] = inbox_apply_detach,
         [INBOX_K_SUB] = inbox_apply_sub,         [INBOX_K_UNSUB] = inbox_apply_unsub,
         [INBOX_K_REPLAY] = inbox_apply_replay,   [INBOX_K_COMMIT] = inbox_apply_commit,
-        [INBOX_K_RECEIVE] = inbox_apply_receive, [INBOX_K_ASSIGN] = inbox_apply_assign,
+        [INBOX_K_RECEIVE] = inbox_apply_receive, [INBOX_K_ASSIGN] = inbox_legacy_apply_assign,
         [INBOX_K_RELEASE] = inbox_apply_release, [INBOX_K_DELETE] = inbox_apply_delete,
         [INBOX_K_JOIN] = inbox_apply_join,       [INBOX_K_PROGRESS] = inbox_apply_progress,
         [INBOX_K_END_GROUP] = apply_end_group,   [INBOX_K_DECLARE] = inbox_apply_declare,
@@ -187,8 +188,8 @@ static void apply(void *arg, const struct range_apply *in, struct range_out *out
 
 void *inbox_machine_new(void *conf)
 {
+    (void)conf;
     struct inbox_machine *m = mem_new(sizeof *m);
-    m->conf = conf;
     m->is_open = true;
     list_init(&m->pushing);
     list_init(&m->waiting);
@@ -247,10 +248,8 @@ static void split_key(void *arg, struct str hint, struct buf *out_key)
     struct buf key = {0};
     buf_put(&key, hint.p, (size_t)(nul - hint.p) + 2);
     uint8_t *bucket = &key.p[key.n - 1];
-    unsigned step = m->conf && *m->conf->has_coarse_splits ? 16 : 1;
-    *bucket = (uint8_t)(*bucket / step * step);
-    if (str_cmp(buf_str(&key), buf_str(&m->start)) <= 0 && *bucket + step < INBOX_BUCKETS)
-        *bucket = (uint8_t)(*bucket + step);
+    if (str_cmp(buf_str(&key), buf_str(&m->start)) <= 0 && *bucket < INBOX_BUCKETS - 1)
+        (*bucket)++;
     if (str_cmp(buf_str(&m->start), buf_str(&key)) < 0 &&
         (m->is_open || str_cmp(buf_str(&key), buf_str(&m->end)) < 0))
         buf_put_str(out_key, buf_str(&key));

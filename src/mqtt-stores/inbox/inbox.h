@@ -16,9 +16,6 @@
  * 65535 + 1, so it stays the same after a failover. `acked` is cumulative: all messages up to it
  * are finished. A message above it is queued or has a phase.
  *
- * Replicas of older versions apply the same log. So only inserts with `is_long` use data format 3,
- * in which a queue has no limit of its own and no memory for its messages.
- *
  * The time is the hybrid logical clock (hlc) of the applied command. A time of 0xFFFFFFFF seconds
  * never ends. */
 #pragma once
@@ -27,7 +24,7 @@
 #include "range/machine.h"
 
 #define INBOX_NEVER UINT32_MAX /* a session that never expires [MQTT5 3.1.2.11.2] */
-/* messages in a queue of format 1, in a QoS 0 queue, and in flight */
+/* messages in a QoS 0 queue, in flight, and in a queue of format 1 or 2 */
 #define INBOX_LIMIT_MAX 65534u
 #define INBOX_IN_FLIGHT_MAX 1024u /* the largest send window of an owner */
 #define INBOX_QOS0_COUNT_DEFAULT                                                                   \
@@ -35,8 +32,7 @@
 /* A queue takes messages while it is smaller than this multiple of the free disk budget. So the largest
  * queue stops first, and the others go on (dynamic thresholds: Choudhury and Hahne, 1998). */
 #define INBOX_DISK_FACTOR 16u
-#define INBOX_INLINE_MAX 128u /* messages up to this size are stored in each session */
-/* A longer message is stored once when at least so many sessions of a range get it. */
+/* A message is shared when at least so many groups of a range get it. */
 #define INBOX_SHARE_MIN 16u
 #define INBOX_SUB_IDS_MAX 16u /* Subscription Identifiers stored with one queued message */
 /* subscriptions of a session, independent of the limit of the tenant */
@@ -66,7 +62,7 @@ enum inbox_outcome { /* first byte of every reply, and one byte for each receive
                      INBOX_E_DUPLICATE,
                      /* insert of QoS 0: passed to the connected client without being stored */
                      INBOX_E_PUSHED,
-                     /* insert for connected sessions only: the session is not connected */
+                     /* insert of format 1 or 2 that was only for connected sessions: this one is not connected */
                      INBOX_E_AWAY,
                      /* insert: there is no room, and the publisher must be refused */
                      INBOX_E_REFUSED,
@@ -89,13 +85,6 @@ enum inbox_phase {
 };
 
 const struct range_machine_ops *inbox_machine(void);
-
-struct inbox_conf { /* for inbox_machine()->new; may be NULL */
-    /* While this is true, ranges begin only at each sixteenth bucket, as older versions expect. */
-    const _Atomic bool *has_coarse_splits;
-    /* While this is true, a merged range keeps the shared messages of both parts, as older versions do. */
-    const _Atomic bool *keeps_copies;
-};
 
 /* Tells whether a will is due and not yet published. */
 bool inbox_machine_has_will(const void *m, struct str tenant, struct str client, uint64_t id);
@@ -189,9 +178,8 @@ struct inbox_attach {
     bool clean_start; /* ends an existing session; its will is published first */
     /* 0: the session ends with the connection. It is still stored, for its will and its queue. */
     uint32_t expiry_sec;
-    /* Limits for inserts without `is_long`. */
-    uint32_t limit;    /* for the messages in each queue, 1 .. INBOX_LIMIT_MAX */
-    uint64_t byte_max; /* for the bytes in both queues together; 0: no limit */
+    /* The limit of the tenant, 1 .. INBOX_LIMIT_MAX, for inbox_state. Each insert brings its own limits. */
+    uint32_t limit;
     /* messages that are pushed before they are acknowledged: the Receive Maximum of the client, >=
      * 1 */
     uint32_t window;
@@ -199,13 +187,12 @@ struct inbox_attach {
     struct inbox_owner owner;
     struct str user; /* user name of the client */
     /* Binds the session to this user. If it is bound to another one, the result is INBOX_E_BOUND, unless
-     * ignores_binding is set. An attach without binds_user keeps only a binding to its own user.
-     * Needs format 6. */
+     * ignores_binding is set. An attach without binds_user keeps only a binding to its own user. */
     bool binds_user, ignores_binding;
     struct str will; /* encoded will message; empty: none */
     uint32_t will_delay_sec;
     /* Not empty: INBOX_EFFECT_WILL reports the beginning and the end of the connection with these
-     * bytes. Needs format 4. */
+     * bytes. */
     struct str presence;
 };
 void inbox_command_attach(struct buf *out, const struct inbox_attach *a);
@@ -220,7 +207,6 @@ struct inbox_detach {
     bool keep_will; /* false: a normal DISCONNECT, so the will is discarded */
     uint64_t sent; /* all QoS 1 and 2 messages below this seq were sent to the client; 0: unknown */
     struct str reason; /* for inbox_attach.presence */
-    /* These need format 6. */
     uint32_t will_delay_sec_min;
     uint64_t alive_hlc; /* as in struct inbox_effect */
 };
@@ -231,7 +217,7 @@ struct inbox_sub {
     /* the subscription options byte of SUBSCRIBE (QoS, NL, RAP, RH); opaque here */
     uint8_t options;
     uint32_t sub_id;
-    struct str spelling; /* another text for the filter; opaque here, and empty before format 6 */
+    struct str spelling; /* another text for the filter; opaque here */
 };
 /* The hlc of the reply is the incarnation of the route in dist. It orders all routes of this
  * session and filter. */
@@ -239,8 +225,7 @@ void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struc
                        uint32_t sub_max);
 /* Continues that command: INBOX_E_FULL for a new filter if the session's filters have so many bytes. */
 void inbox_command_sub_limit_bytes(struct buf *out, uint32_t byte_max);
-/* Appended to a sub: begins the replay of retained messages at this position, which is opaque here.
- * Needs format 3. */
+/* Appended to a sub: begins the replay of retained messages at this position, which is opaque here. */
 void inbox_command_sub_replay(struct buf *out, struct str position, bool is_only_if_new);
 /* Moves a replay on. An empty position ends it. INBOX_E_NO_SUB: the subscription has ended. */
 void inbox_command_replay(struct buf *out, const struct inbox_ref *ref, struct str filter,
@@ -268,9 +253,7 @@ struct inbox_limits {
     /* With disk_max: the budget of a node for all queues, and what was recently left of it. */
     uint64_t disk_max, disk_free;
     struct inbox_tenant_share share;
-    bool is_rejecting;   /* a full queue refuses messages of QoS 1 and 2 instead of dropping them */
-    bool ignores_kept;   /* the budget does not count kept messages; needs format 5 */
-    bool takes_warnings; /* a refusing queue may answer INBOX_E_CROWDED too; needs format 6 */
+    bool is_rejecting; /* a full queue refuses messages of QoS 1 and 2 instead of dropping them */
 };
 
 /* Names a payload: a message that each range stores once for all its sessions. The sender gives
@@ -295,20 +278,15 @@ struct inbox_message {
     uint64_t exchange; /* number of the exchange from `receive`, or of the will */
     /* all exchanges of this publisher below this number are released and never come again */
     uint64_t floor;
-    bool has_fixed_floor;  /* every copy has this floor, which shortens the search for them */
-    bool is_for_connected; /* only for connected sessions; the others return INBOX_E_AWAY */
-    bool is_long;          /* all replicas know format 3; `limits` replace those of the attach */
+    bool has_fixed_floor; /* every copy has this floor, which shortens the search for them */
     struct inbox_limits limits;
     /* Not 0: queues remove the message so long after its insert. This is no point in time, as the clock
-     * of a range may be ahead of the cluster. Needs format 4. */
+     * of a range may be ahead of the cluster. */
     uint64_t lifetime_ms;
-    /* These need format 5. */
     bool is_unrepeatable;  /* no queue refuses it: it is stored, or dropped and counted */
     bool is_never_dropped; /* each full named queue refuses it */
-    /* These need format 6. */
     bool has_copies; /* a receiver that is listed again gets another copy, which is no duplicate */
-    bool is_compact; /* sessions keep nothing in memory for this one message */
-    bool awaits_handover; /* QoS 0 is stored while its lane changes its member; needs format 6 */
+    bool awaits_handover; /* QoS 0 is stored while its lane changes its member */
     bool is_broadcast;    /* its expiry may be late, which saves memory in each queue */
     struct inbox_payload_id payload;
     /* Not 0: the command lacks so many bytes of the payload, as an earlier one has stored them. */
@@ -354,21 +332,6 @@ void inbox_command_commit(struct buf *out, const struct inbox_commit *c);
  * same for this packet identifier until PUBREL. */
 void inbox_command_receive(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id);
 
-/* Decides which member of a shared subscription gets the message of an exchange, or a will. The
- * first decision is kept until the exchange is released or the will is done. So a node that sends
- * the message again gets the same member [MQTT5 4.8.2]. */
-struct inbox_assign {
-    struct inbox_ref ref; /* session of the publisher; for a will without attach_seq */
-    /* from `receive`, or the id of the will; INBOX_E_INVALID when it is finished */
-    uint64_t exchange;
-    uint64_t group;    /* identifies the shared subscription */
-    struct str member; /* not empty; opaque here */
-    /* a former member that can never get the message any more, so it is replaced; empty: none */
-    struct str gone_member;
-};
-/* The reply has the chosen member. */
-void inbox_command_assign(struct buf *out, const struct inbox_assign *a);
-
 /* PUBREL was received. Returns INBOX_OK even when the packet identifier is unknown; see
  * reply.is_present. */
 void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id);
@@ -383,12 +346,12 @@ void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref);
  * entry has much of such work already, the result is INBOX_E_LATER. Needs format 7. */
 void inbox_command_may_wait(struct buf *out);
 
-/* Ends the binding of a session to its user; needs format 6. */
+/* Ends the binding of a session to its user. */
 void inbox_command_unbind(struct buf *out, const struct inbox_ref *ref);
 
-/* Drops all queued messages of a session; needs format 3. The reply has their number. */
+/* Drops all queued messages of a session. The reply has their number. */
 void inbox_command_purge(struct buf *out, struct str tenant, struct str client);
-/* That command then also removes the members of a named queue. Needs data format 5. */
+/* That command then also removes the members of a named queue. */
 void inbox_purge_put_restart(struct buf *command);
 
 /* The will was published to all its receivers. */
@@ -422,16 +385,18 @@ struct inbox_reply {
     /* attach: inbound packet identifiers without PUBREL; read with inbox_reply_received */
     struct str received;
     struct str replays; /* attach: read with inbox_reply_replay */
-    /* attach: the shared subscriptions, for inbox_effect_filter; older leaders do not list them */
+    /* attach: the shared subscriptions, for inbox_effect_filter */
     struct str groups;
-    bool has_groups;
-    uint32_t sub_count; /* attach; older leaders omit it */
+    uint32_t sub_count; /* attach */
     struct str results; /* insert: one byte for each receiver; declare: the filters */
-    /* insert: user of the last receiver whose queue was full; leaders of older versions omit it */
+    /* insert: user of the last receiver whose queue was full */
     struct str user;
-    struct str member; /* assign */
+    struct str assigned; /* receive: for inbox_reply_has_member; a leader of 0.3.0 omits it */
 };
 must_use bool inbox_reply_decode(struct str bytes, struct inbox_reply *out);
+/* Tells whether format 1 or 2 has given the message of this exchange to one member of the group, and not to
+ * its queue. */
+bool inbox_reply_has_member(struct str assigned, uint64_t group);
 must_use bool inbox_reply_replay(struct str *rest, struct str *out_filter,
                                  struct str *out_position);
 must_use bool inbox_reply_phase(struct str *rest, struct inbox_msg_phase *out);
@@ -494,8 +459,8 @@ struct inbox_effect {
     uint64_t incarnation;
     uint64_t attach_seq;
     uint64_t next; /* MORE */
-    /* The time of the log entry, which never goes back within a session. PUSH: 0 from older
-     * releases. GONE: by the same clock as the incarnations of the session's routes. */
+    /* The time of the log entry, which never goes back within a session. GONE: by the same clock as the
+     * incarnations of the session's routes. */
     uint64_t hlc;
     /* WILL: with the incarnation, the exchange number for the detection of duplicates */
     uint64_t will_id;
@@ -518,7 +483,7 @@ struct inbox_push {
     uint64_t incarnation, attach_seq;
     /* For QoS 0: the number in the QoS 0 queue, when older messages wait there; 0: not stored. */
     uint64_t seq;
-    uint64_t offset; /* for the commit of this message; 0 for format 1 */
+    uint64_t offset; /* for the commit of this message; 0 for one of format 1 or 2 */
     uint8_t qos, options;
     uint32_t sub_id_count;
     uint32_t sub_id[INBOX_SUB_IDS_MAX];
@@ -531,7 +496,7 @@ struct inbox_lease_info {
     uint64_t seq;               /* of the message */
     uint64_t floor;             /* the messages of its lane below this seq are finished */
     struct str holder;          /* empty: it is not pinned */
-    uint64_t repeats, failures; /* in format 4: earlier deliveries, and the failed ones */
+    uint64_t repeats, failures; /* earlier deliveries, and the failed ones */
 };
 must_use bool inbox_lease_info_next(struct str *rest, struct inbox_lease_info *out);
 
@@ -581,7 +546,7 @@ struct inbox_state {
     uint8_t outcome;
     uint64_t incarnation, attach_seq, created_hlc, detached_hlc; /* detached_hlc 0: attached */
     uint64_t acked, next, qos0_acked, qos0_next, bytes;
-    uint64_t dropped; /* messages of QoS 1 and 2 that the queue has dropped in format 3 */
+    uint64_t dropped; /* messages of QoS 1 and 2 that the queue has dropped */
     uint32_t expiry_sec, limit, sub_count, received_count, will_delay_sec;
     uint32_t member_count; /* of the queue of a shared subscription: the connected ones */
     bool has_will, qos0_drop_oldest, is_bound;
@@ -590,13 +555,13 @@ struct inbox_state {
     struct str will; /* the will message; not in lists */
     struct inbox_owner owner;
     struct str filters; /* inbox_effect_filter */
-    struct str user;    /* leaders of older versions omit it in lists */
-    struct str tenant;  /* only of a group, as is leased_count */
+    struct str user;
+    struct str tenant; /* only of a group, as is leased_count */
     uint64_t leased_count;
     struct inbox_named_state named;
 };
 void inbox_query_state(struct buf *out, struct str tenant, struct str client);
-/* The same without the filters and the message of the will, which may have megabytes. An older node
+/* The same without the filters and the message of the will, which may have megabytes. A node of 0.3.0
  * returns them too. */
 void inbox_query_brief_state(struct buf *out, struct str tenant, struct str client);
 must_use bool inbox_reply_state(struct str reply, struct inbox_state *out);
@@ -620,14 +585,13 @@ struct inbox_list_query {
     uint32_t count_max;
     /* the longest queues first; with those of shared subscriptions, without empty ones of sessions */
     bool is_ranked;
-    bool is_by_size; /* ranks by bytes with long keys; older versions rank by length anyway */
+    bool is_by_size; /* ranks by bytes with long keys; 0.3.0 ranks by length anyway */
     bool omits_filters;
     uint32_t byte_max; /* a reply of this size gets no further session; 0: no limit */
 };
 void inbox_query_list(struct buf *out, const struct inbox_list_query *q);
 struct inbox_list {
-    bool is_more;   /* there are more sessions after the last one */
-    bool is_ranked; /* older versions ignore is_ranked of the query */
+    bool is_more; /* there are more sessions after the last one */
     struct str rest;
     bool is_bad;
 };
@@ -641,7 +605,7 @@ must_use bool inbox_list_next(struct inbox_list *l, struct str *out_client,
  * alive. */
 void inbox_query_dead(struct buf *out, const struct inbox_owner *owner, uint64_t dead_hlc,
                       uint32_t max);
-/* Appends to that command when the process was last known to be alive; 0: unknown. Needs format 6. */
+/* Appends to that command when the process was last known to be alive; 0: unknown. */
 void inbox_command_orphan_alive(struct buf *out, uint64_t alive_hlc);
 /* Lists the processes that own sessions here, so that a new leader can compare them with the live
  * ones. Call inbox_reply_owner until it returns false. */
@@ -664,7 +628,7 @@ struct inbox_stat {
 };
 /* Statistics of one tenant, or of all tenants in this range (empty name). */
 void inbox_query_stat(struct buf *out, struct str tenant);
-/* The same for the sessions that inbox_query_expire would end. Older versions refuse it. */
+/* The same for the sessions that inbox_query_expire would end. */
 void inbox_query_absent(struct buf *out, struct str tenant, uint32_t age_sec);
 must_use bool inbox_reply_stat(struct str reply, struct inbox_stat *out);
 

@@ -4,19 +4,20 @@
  * 1. Each receiver gets exactly one byte of the reply, in order.
  * 2. A command is decoded completely before any part of it takes effect.
  * 3. A payload is stored with its first reference. So is a shared message (should_share), which
- * takes its place for groups and before format 6.
+ * takes its place for groups.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
  * messages after acked. Only the copies of a very large message are limited further (may_push). */
 #include "base/capacity.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
+#include "inbox/legacy/legacy_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/groups/named_priv.h"
 #include "inbox/queues/payload_priv.h"
 
-/* In format 3 a reference takes two rows, so only longer messages are shared. */
-#define LONG_INLINE_MAX 512u
+/* A reference takes two rows, so only longer messages are shared. */
+#define INLINE_MAX 512u
 #define SHARE_ALWAYS_BYTES 16384u /* two receivers share a message of this size */
 #define PREFETCH_COUNT 32u
 #define CACHE_LINE_BYTES 64u
@@ -53,8 +54,8 @@ static bool is_valid_message(struct str bytes)
     const struct inbox_insert_message f = inbox_insert_message_of(bytes);
     uint64_t size = f.message.n;
     if (f.payload.n > 0) {
-        if (inbox_payload_id_of(f.payload).origin == 0 || !(f.flags & INBOX_FLAG_LONG) ||
-            !(f.flags & INBOX_FLAG_COMPACT))
+        if (inbox_payload_id_of(f.payload).origin == 0 || inbox_legacy_is_short_insert(&f) ||
+            inbox_legacy_predates_payloads(&f))
             return false;
         size = size > 0 ? size : f.omitted_size;
     }
@@ -84,18 +85,26 @@ static bool is_valid_insert(struct str command)
     return !c.bad;
 }
 
+/* The number of receivers from which the current message is shared; 0: never. */
+static unsigned sharing_receivers(const struct insert *insert)
+{
+    if (inbox_legacy_is_short_insert(&insert->fields))
+        return inbox_legacy_sharing_receivers(insert->size);
+    if (insert->size <= INLINE_MAX)
+        return 0;
+    return insert->size >= SHARE_ALWAYS_BYTES ? 2 : INBOX_SHARE_MIN;
+}
+
 /* Tells whether the current message is stored as a shared message. c is at the fields after the
  * message. */
 static bool should_share(const struct insert *insert, struct codec_cursor c)
 {
     struct codec_field field;
-    bool is_long = (insert->fields.flags & INBOX_FLAG_LONG) != 0;
-    size_t size = insert->size;
-    unsigned count = 0, wanted = is_long && size >= SHARE_ALWAYS_BYTES ? 2 : INBOX_SHARE_MIN;
-    while (size > (is_long ? LONG_INLINE_MAX : INBOX_INLINE_MAX) && count < wanted &&
-           codec_record_next(&c, &field) && field.tag != INBOX_TAG(insert_command, message))
+    unsigned count = 0, wanted = sharing_receivers(insert);
+    while (count < wanted && codec_record_next(&c, &field) &&
+           field.tag != INBOX_TAG(insert_command, message))
         count += field.tag == INBOX_TAG(insert_command, receiver);
-    return count == wanted;
+    return wanted > 0 && count == wanted;
 }
 
 /* Rounds the expiry up, so that a queue has only a few different times, however long it is. */
@@ -149,7 +158,7 @@ static void begin_message(struct insert *insert, struct str bytes, struct codec_
     insert->shared = NULL;
     insert->pushed_bytes = 0;
 
-    bool has_expiry = (f->flags & INBOX_FLAG_LONG) && f->lifetime_ms != 0;
+    bool has_expiry = f->lifetime_ms != 0 && !inbox_legacy_is_short_insert(f);
     insert->expires_ms = has_expiry ? usec_add(hlc_ms(insert->st->in->hlc), f->lifetime_ms) : 0;
     if (f->flags & INBOX_FLAG_BROADCAST) {
         insert->expires_ms = late_expiry(insert);
@@ -186,12 +195,13 @@ static struct inbox_content content_store(struct insert *insert, const struct in
                                           const struct inbox_receiver *r, bool may_share)
 {
     struct inbox_content content = {.receiver = r, .size = insert->size};
-    bool is_compact = (insert->fields.flags & INBOX_FLAG_COMPACT) && inbox_session_group(s) == NULL;
-    if (is_compact && insert->payload.origin != 0) {
+    bool takes_shared =
+        inbox_session_group(s) != NULL || inbox_legacy_predates_payloads(&insert->fields);
+    if (!takes_shared && insert->payload.origin != 0) {
         if (!insert->has_payload)
             inbox_payload_store(insert->st, s->tenant, insert->payload, insert->message);
         content.payload = insert->fields.payload;
-    } else if (!is_compact && insert->is_shared && may_share) {
+    } else if (takes_shared && insert->is_shared && may_share) {
         content.shared = shared_ensure(insert, s->tenant);
     } else {
         content.message = insert->message;
@@ -217,42 +227,17 @@ static void payload_hold(struct insert *insert, struct inbox_session *s,
     inbox_hold_add(insert->st, s, &ref);
 }
 
-/* Appends the current message to a queue of format 1. Its item records the exchange, to detect
- * duplicates. */
-static void item_store(struct insert *insert, struct inbox_session *s,
-                       const struct inbox_receiver *r)
-{
-    struct inbox_content content = content_store(insert, s, r, /*may_share=*/true);
-    struct inbox_item *item = inbox_ring_push(&inbox_live_ensure(s)->queue);
-    item->size = insert->size;
-    item->shared = content.shared;
-    item->publisher = insert->fields.publisher;
-    item->exchange = insert->fields.exchange;
-    item->floor = insert->fields.floor;
-    inbox_shared_ref(s->live, item->shared);
-    s->live->item_bytes += item->size;
-
-    struct buf *v = inbox_message_row_begin(insert->st, &content);
-    inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
-    inbox_put_u64(v, INBOX_TAG(message_row, exchange), item->exchange);
-    inbox_put_u64(v, INBOX_TAG(message_row, floor), item->floor);
-    inbox_message_row_end(v, &content);
-    range_out_put_new(insert->st->out,
-                      inbox_row_key_seq(insert->st->m, s, INBOX_ROW_OLD_MESSAGE, s->next++),
-                      buf_str(v));
-}
-
 /* Appends the current message to the QoS 0 queue, and returns its seq. */
 static uint64_t qos0_store(struct insert *insert, struct inbox_session *s,
                            const struct inbox_receiver *r)
 {
-    uint64_t expires_ms = insert->expires_ms, mixed_bytes_max = 0;
-    if (insert->fields.flags & INBOX_FLAG_COMPACT) {
-        expires_ms = late_expiry(insert);
-        mixed_bytes_max = MIXED_RUN_BYTES;
-        if (insert->fields.byte_max > 0)
-            mixed_bytes_max =
-                usec_min(mixed_bytes_max, insert->fields.byte_max / MIXED_RUN_DIVISOR + 1);
+    uint64_t expires_ms = late_expiry(insert), mixed_bytes_max = MIXED_RUN_BYTES;
+    if (insert->fields.byte_max > 0)
+        mixed_bytes_max =
+            usec_min(mixed_bytes_max, insert->fields.byte_max / MIXED_RUN_DIVISOR + 1);
+    if (inbox_legacy_predates_payloads(&insert->fields)) {
+        expires_ms = insert->expires_ms;
+        mixed_bytes_max = 0;
     }
 
     struct inbox_content content = content_store(insert, s, r, /*may_share=*/true);
@@ -263,51 +248,19 @@ static uint64_t qos0_store(struct insert *insert, struct inbox_session *s,
     return seq;
 }
 
-/* Tells whether the message was stored before, or whether its publisher has already released the
- * exchange. In the second case the message was delayed for so long that the memory of the first
- * copy may be gone. */
-static bool is_stored_or_released(const struct insert *insert, uint64_t publisher,
-                                  uint64_t exchange, uint64_t floor)
-{
-    uint64_t new_exchange = insert->fields.exchange;
-    return publisher == insert->fields.publisher &&
-           (new_exchange == exchange || new_exchange < floor);
-}
-
-/* Tells whether no copy of the message is queued before this item: its floor would have kept the
- * item out. */
-static bool precedes_all_copies(const struct insert *insert, const struct inbox_item *item)
-{
-    const struct inbox_insert_message *f = &insert->fields;
-    return (f->flags & INBOX_FLAG_FIXED_FLOOR) && item->publisher == f->publisher &&
-           item->exchange < f->floor;
-}
-
-/* Searches the queue, and the exchanges that have left it, for the current message. */
+/* Tells whether the session has got the exchange of the current message before. */
 static bool is_duplicate(const struct insert *insert, const struct inbox_session *s)
 {
-    const struct inbox_live *live = s->live;
-    if (insert->fields.publisher == 0)
+    const struct inbox_insert_message *f = &insert->fields;
+    if (f->publisher == 0)
         return false;
-    if (inbox_seen_set_has(s, insert->fields.publisher, insert->fields.exchange))
+    if (inbox_seen_set_has(s, f->publisher, f->exchange))
         return true;
-    if (live == NULL)
+    if (s->live == NULL)
         return false;
-    if (inbox_dedup_has(live, insert->fields.publisher, insert->fields.exchange))
+    if (inbox_dedup_has(s->live, f->publisher, f->exchange))
         return true;
-    for (size_t i = live->queue.count; i-- > 0;) {
-        const struct inbox_item *item = inbox_ring_at(&live->queue, i);
-        if (is_stored_or_released(insert, item->publisher, item->exchange, item->floor))
-            return true;
-        if (precedes_all_copies(insert, item))
-            break;
-    }
-    for (size_t i = live->seen_count; i-- > 0;) {
-        if (is_stored_or_released(insert, live->seen[i].publisher, live->seen[i].exchange,
-                                  live->seen[i].floor))
-            return true;
-    }
-    return false;
+    return inbox_legacy_has_exchanges(s->live) && inbox_legacy_is_duplicate(s->live, f);
 }
 
 /* --- pushing to the owner */
@@ -366,27 +319,15 @@ static void flush_pushes(struct insert *insert)
 
 /* --- one receiver */
 
-/* Tells whether the message is stored in format 3. A queue that has this format keeps it, even if
- * the sender has not learned of the change yet. */
-static bool is_long(const struct insert *insert, const struct inbox_session *s)
-{
-    return (insert->fields.flags & INBOX_FLAG_LONG) ||
-           (s->live != NULL && (s->next - s->acked - 1 > s->live->queue.count ||
-                                s->live->dedup != NULL || s->live->group != NULL));
-}
-
 /* Tells whether the limits of the operator allow the message in a queue that has `count`. */
 static bool is_within_limits(const struct insert *insert, const struct inbox_session *s,
                              uint64_t count, bool is_qos0)
 {
     const struct inbox_insert_message *f = &insert->fields;
-    uint64_t count_max = s->limit, byte_max = s->byte_max;
-    if (f->flags & INBOX_FLAG_LONG) {
-        count_max = f->count_max;
-        byte_max = f->byte_max;
-    } else if (count_max == INBOX_LIMIT_MAX && is_long(insert, s)) {
-        count_max = 0;
-    }
+    uint64_t count_max = f->count_max, byte_max = f->byte_max;
+    if (inbox_legacy_is_short_insert(f))
+        inbox_legacy_limits_get(s, &count_max, &byte_max);
+
     if (is_qos0 && (count_max == 0 || count_max > INBOX_LIMIT_MAX))
         count_max = count_max == 0 ? INBOX_QOS0_COUNT_DEFAULT : INBOX_LIMIT_MAX;
     return (count_max == 0 || count < count_max) &&
@@ -420,7 +361,7 @@ static uint8_t refuse_or_drop(struct insert *insert, struct inbox_session *s, bo
     if (would_refuse && !(insert->fields.flags & INBOX_FLAG_UNREPEATABLE))
         return INBOX_E_REFUSED;
     inbox_notify_dropped(insert->st, s, cause, is_qos0, 1);
-    if (is_long(insert, s)) {
+    if (!inbox_legacy_needs_item(&insert->fields, s)) {
         s->dropped++;
         inbox_counters_write(insert->st, s);
     }
@@ -521,11 +462,14 @@ static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s
     if (outcome != INBOX_OK)
         return outcome;
     uint64_t seq = s->next, offset = 0;
-    if (is_long(insert, s))
+    if (inbox_legacy_needs_item(&insert->fields, s)) {
+        struct inbox_content content = content_store(insert, s, r, /*may_share=*/true);
+        inbox_legacy_item_append(insert->st, s, &insert->fields, &content);
+    } else {
         offset = backlog_store(insert, s, seq, r);
-    else
-        item_store(insert, s, r);
+    }
     plan_expiry(insert, s, seq, r->qos);
+
     if (s->owner_entry == NULL)
         return INBOX_OK;
     if (inbox_queue_count(s) <= s->window && may_push(insert, s))
@@ -608,7 +552,7 @@ static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
     return inbox_room_is_crowded(insert->st->m, s, &need) ? INBOX_E_CROWDED : INBOX_OK;
 }
 
-/* Remembers the exchange of a message that the session has got. In format 1 an item does that. */
+/* Remembers the exchange of a message that the session has got. An item does that itself. */
 static void remember_exchange(struct insert *insert, struct inbox_session *s, bool has_item)
 {
     const struct inbox_insert_message *f = &insert->fields;
@@ -616,10 +560,10 @@ static void remember_exchange(struct insert *insert, struct inbox_session *s, bo
     enum inbox_seen_room room = inbox_seen_room_of(s->tenant, f->exchange_bytes_max);
     if (f->flags & INBOX_FLAG_BROADCAST)
         inbox_seen_set_add(insert->st, s, &seen, room);
-    else if (is_long(insert, s))
+    else if (!inbox_legacy_needs_item(f, s))
         inbox_dedup_add(insert->st, s, &seen, room);
     else if (!has_item)
-        inbox_seen_remember(insert->st, s, &insert->fields);
+        inbox_legacy_seen_remember(insert->st, s, seen);
 }
 
 static bool is_same_session(const void *item, const void *key)
@@ -694,7 +638,7 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
         return INBOX_E_NONE;
     if (is_duplicate(insert, s))
         return INBOX_E_DUPLICATE;
-    if (s->owner_entry == NULL && insert->fields.flags & INBOX_FLAG_FOR_CONNECTED)
+    if (inbox_legacy_skips_absent(&insert->fields) && s->owner_entry == NULL)
         return INBOX_E_AWAY;
 
     insert->has_payload = insert->payload.origin != 0 && !is_group &&

@@ -8,6 +8,7 @@
 #include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/groups/group_priv.h"
+#include "inbox/legacy/legacy_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/queues/payload_priv.h"
 
@@ -37,35 +38,6 @@ static void load_meta(struct inbox_machine *m, struct inbox_session *s, struct s
     if (s->owner_entry == NULL && inbox_owner_decode(&f.owner, &owner) &&
         !uuid_is_zero(&owner.node))
         inbox_session_set_owner(m, s, &owner);
-}
-
-/* Loads one entry of a queue of format 1: a message (OLD_MESSAGE), or the phase that has replaced one
- * (OLD_PHASE). The phases come first, so the queue may get gaps that are filled later. */
-static void load_item(struct inbox_machine *m, struct inbox_session *s, const struct row_key *r,
-                      struct str fields)
-{
-    const struct inbox_message_row f = inbox_message_row_of(fields);
-    uint64_t seq = seq_decode(r->rest);
-    struct inbox_ring *ring = &inbox_live_ensure(s)->queue;
-    uint64_t position = seq - s->acked;
-    if (seq <= s->acked || position > INBOX_LIMIT_MAX + UINT16_MAX)
-        return;
-    while (ring->count < position)
-        (void)inbox_ring_push(ring);
-    if (s->next <= seq)
-        s->next = seq + 1;
-    struct inbox_item *item = inbox_ring_at(ring, position - 1);
-    item->publisher = f.publisher;
-    item->exchange = f.exchange;
-    item->floor = f.floor;
-    if (r->letter == INBOX_ROW_OLD_PHASE) {
-        item->phase = (uint8_t)f.phase;
-        return;
-    }
-    item->shared = inbox_shared_find(m, r->tenant, s->bucket, f.shared);
-    item->size = item->shared != NULL ? item->shared->size : (uint32_t)f.message.n;
-    inbox_shared_ref(s->live, item->shared);
-    s->live->item_bytes += item->size;
 }
 
 /* The rows BACKLOG of one incarnation are a run, as are the rows QOS0 of one item. */
@@ -147,7 +119,7 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
         break;
     case INBOX_ROW_OLD_MESSAGE:
     case INBOX_ROW_OLD_PHASE:
-        load_item(m, s, r, fields);
+        inbox_legacy_item_load(m, s, r, fields);
         break;
     case INBOX_ROW_QOS0:
         inbox_qos0_load(m, s, r->rest, fields);
@@ -156,7 +128,7 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
         inbox_hold_load(m, s, r->rest, fields);
         break;
     case INBOX_ROW_OLD_SEEN:
-        inbox_seen_load(inbox_live_ensure(s), inbox_seen_row_of(fields).exchanges);
+        inbox_legacy_seen_load(s, fields);
         break;
     case INBOX_ROW_INBOUND:
         load_inbound(s, r, fields);

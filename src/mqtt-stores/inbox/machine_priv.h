@@ -13,6 +13,9 @@ void inbox_machine_set_bounds(struct inbox_machine *m, const struct range_bounds
 /* insert.c */
 void inbox_apply_insert(struct inbox_apply_ctx *st);
 
+/* commit.c */
+void inbox_apply_commit(struct inbox_apply_ctx *st, struct str fields);
+
 /* fetch.c */
 /* These answer inbox_query_fetch and inbox_query_payloads. */
 int inbox_fetch_answer(struct inbox_machine *m, struct str fields, struct buf *reply,

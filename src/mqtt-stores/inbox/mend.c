@@ -231,7 +231,7 @@ static void message_take(struct mender *x, const struct row_key *r, struct str v
     inbox_mend_queue_row(&x->queue, range_key_number(r->rest), value);
 }
 
-/* A run of a rebuilt session may lack rows, so each message gets the older format. */
+/* A run of a rebuilt session may lack rows, so each message becomes a single one (qos0.c). */
 static void qos0_take(struct mender *x, const struct row_key *r, struct str value)
 {
     struct buf key = {0};

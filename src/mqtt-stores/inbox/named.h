@@ -31,8 +31,7 @@ struct inbox_declaration {
     uint32_t keep_sec;     /* finished messages are kept for so long */
     bool is_single;        /* only the oldest member gets messages */
     bool is_dropping;      /* a full queue drops new messages instead of refusing them */
-    bool is_delaying;      /* it lets their publishers wait instead; needs format 6 */
-    bool retires_filters;  /* instead of INBOX_EFFECT_GONE; needs format 5 */
+    bool is_delaying;      /* it lets their publishers wait instead */
 };
 /* May be repeated. A change removes all members. The reply has the incarnation, the hlc for the
  * routes, and all filters for inbox_effect_filter. INBOX_E_CONFLICT: the queue has another definition. */
@@ -43,7 +42,7 @@ static inline bool inbox_filter_is_retired(const struct inbox_sub *filter)
 {
     return filter->sub_id != 0;
 }
-/* The routes are now as these filters of the reply demand. Needs format 5. */
+/* The routes are now as these filters of the reply demand. */
 void inbox_command_routed(struct buf *out, const struct inbox_ref *ref, struct str filters);
 /* For inbox_join.version. */
 uint64_t inbox_named_version(struct str definition);
@@ -68,7 +67,7 @@ must_use bool inbox_reply_beat(struct str reply, struct inbox_beat *out);
  * inbox_state has its tenant. */
 void inbox_query_named(struct buf *out);
 
-/* --- these need format 5 */
+/* --- removing messages, and room for new ones */
 
 /* Appends a message for inbox_command_remove, in the order of seq. offset: that of its row. */
 void inbox_removed_put(struct buf *list, uint64_t seq, uint64_t offset, uint64_t size);

@@ -165,8 +165,7 @@ static int query_shared(struct inbox_machine *m, struct str fields, struct buf *
 }
 
 /* Describes one session. The reply says whether wills are pending even if the session has ended. */
-static int query_state(struct inbox_machine *m, struct str fields, struct buf *reply,
-                       struct range_scan *scan)
+static int query_state(struct inbox_machine *m, struct str fields, struct buf *reply)
 {
     const struct inbox_state_query f = inbox_state_query_of(fields);
     struct str tenant = f.ref.tenant, client = f.ref.client;
@@ -192,13 +191,8 @@ static int query_state(struct inbox_machine *m, struct str fields, struct buf *r
     }
     buf_put_varint(reply, v->n);
     buf_put_str(reply, buf_str(v));
-    /* nodes of older versions read the user from its row */
-    (void)inbox_row_key(m, s, INBOX_ROW_USER);
-    m->text.n = 0;
-    inbox_key_row(&m->text, tenant, client, INBOX_ROW_USER + 1);
-    scan->row_max = 1;
-    scan->byte_max = UINT32_MAX;
-    return request_scan(m, reply, scan);
+    buf_put_varint(reply, 0); /* 0.3.0 expects the bounds of a scan here */
+    return 0;
 }
 
 /* Repeats the reply to an attach if its sender still owns the session. Otherwise answers with the
@@ -525,7 +519,7 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
     case INBOX_K_Q_SHARED:
         return query_shared(m, fields, reply, scan);
     case INBOX_K_Q_STATE:
-        return query_state(m, fields, reply, scan);
+        return query_state(m, fields, reply);
     case INBOX_K_Q_ATTACHED:
         query_attached(m, fields, reply);
         return 0;
@@ -645,8 +639,7 @@ bool inbox_reply_shared(struct str reply, struct str *out_message)
     return inbox_fetch_begin(reply, &f) && f.outcome == 0 && row_next(&f, &key, out_message);
 }
 
-/* Decodes the reply of query_state: outcome, description, keys of the scan, and the row with the
- * user name. */
+/* Decodes the reply of query_state. A leader of 0.3.0 appends the row of the user, which is not needed. */
 bool inbox_reply_state(struct str reply, struct inbox_state *out)
 {
     struct codec_cursor c = codec_cursor_of(reply);
@@ -656,15 +649,10 @@ bool inbox_reply_state(struct str reply, struct inbox_state *out)
         return !c.bad;
     }
     const struct inbox_state_record f = inbox_state_record_of(codec_cursor_sized(&c));
-    (void)codec_cursor_sized(&c);
     if (c.bad || f.is_truncated || !inbox_state_decode(&f, out))
         return false;
     out->has_wills = f.has_wills != 0;
-    struct inbox_fetch rows = {.rest = str_view(c.p, codec_cursor_left(&c))};
-    struct str key, user;
-    if (row_next(&rows, &key, &user))
-        out->user = user;
-    return !rows.is_bad;
+    return true;
 }
 
 bool inbox_reply_owner(struct str *rest, struct inbox_owner *out, uint64_t *out_sessions)

@@ -11,7 +11,10 @@
 
 #define PREFETCH_DISTANCE 8u /* the sessions of a fleet are not in the processor cache */
 
-enum { LIST_MORE = 1, LIST_RANKED = 2 }; /* the first byte of a reply */
+enum {
+    LIST_MORE = 1,
+    LIST_RANKED = 2
+}; /* the first byte of a reply; only 0.3.0 reads LIST_RANKED */
 
 void inbox_state_put(struct buf *v, const struct inbox_session *s, bool omits_filters)
 {
@@ -279,7 +282,6 @@ bool inbox_list_begin(struct str reply, struct inbox_list *out)
     struct codec_cursor c = codec_cursor_of(reply);
     uint8_t flags = codec_cursor_u8(&c);
     out->is_more = flags & LIST_MORE;
-    out->is_ranked = flags & LIST_RANKED;
     out->rest = str_view(c.p, codec_cursor_left(&c));
     out->is_bad = c.bad;
     return !c.bad;

@@ -158,7 +158,6 @@ void *inbox_split(void *arg, const struct range_bounds *left, const struct range
                           .right = inbox_machine_new(NULL),
                           .tenant = str_view(key.p, (size_t)(nul - key.p)),
                           .bucket = (uint8_t)nul[1]};
-    split.right->conf = m->conf;
     inbox_machine_set_bounds(split.left, left);
     inbox_machine_set_bounds(split.right, right);
     inbox_shared_split(m, split.right); /* before the sessions add their copies */

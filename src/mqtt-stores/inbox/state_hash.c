@@ -77,7 +77,7 @@ static uint64_t hash_session(const struct inbox_session *s)
                           s->token,       s->dropped};
     for (size_t i = 0; i < countof(v); i++)
         hash_mix(&h, v[i]);
-    if (s->is_bound) /* other sessions have the same hash as in older versions */
+    if (s->is_bound) /* other sessions have the same hash as in earlier releases */
         hash_mix(&h, INBOX_FLAG_BOUND);
     if (s->owner_entry != NULL) {
         hash_mix(&h, hash_bytes(&s->owner_entry->owner.node, sizeof s->owner_entry->owner.node,

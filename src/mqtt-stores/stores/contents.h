@@ -35,10 +35,10 @@ struct stores_session_info {
      * PUBREL */
     uint32_t expiry_sec, limit, sub_count, received_count;
     bool has_will, is_qos0_oldest_dropped, is_group;
-    bool is_bound;                /* to its user */
-    struct uuid node;             /* of the owner; zero: none */
-    struct str filters;           /* read them with stores_session_filter */
-    struct str user;              /* unknown if a leader of an older version has listed it */
+    bool is_bound;      /* to its user */
+    struct uuid node;   /* of the owner; zero: none */
+    struct str filters; /* read them with stores_session_filter */
+    struct str user;
     const struct codec_msg *will; /* only in the answer of stores_session_info_read; NULL: none */
     uint32_t will_delay_sec;
     uint32_t member_count; /* connected members of a shared subscription */
@@ -94,18 +94,16 @@ struct stores_session_page {
     const struct stores_session_info *session;
     size_t count;
     bool is_more;
-    bool is_partial; /* a leader of an older version has not ranked its sessions */
 };
 typedef void stores_session_page_cb(void *arg, const struct stores_session_page *s);
 struct stores_session_query {
     struct str tenant, prefix, after;
-    /* contains: a part of the client identifier or user name. Leaders of older versions ignore
-     * user, filter and topic, and may ignore contains. */
+    /* contains: a part of the client identifier or user name. */
     struct str contains, user, filter;
     struct str topic;   /* that a subscription of the session matches */
     uint32_t count_max; /* 1 .. STORES_SESSION_PAGE_MAX */
     bool is_ranked;     /* the longest queues first, also those of shared subscriptions */
-    bool is_by_size;    /* ranks by stores_queue_size; leaders of older versions choose by length */
+    bool is_by_size;    /* ranks by stores_queue_size; a leader of 0.3.0 chooses by length */
     bool omits_filters;
 };
 void stores_list_sessions(struct stores_client *c, const struct stores_session_query *q,
@@ -117,7 +115,7 @@ typedef void stores_count_cb(void *arg, enum outcome outcome, uint64_t count);
 void stores_count_sessions(struct stores_client *c, struct str tenant, stores_count_cb *cb,
                            void *arg);
 
-/* Sums up the sessions that stores_expire_sessions would delete. Needs data format 4. */
+/* Sums up the sessions that stores_expire_sessions would delete. */
 struct stores_absent {
     uint64_t sessions, messages, bytes;
 };

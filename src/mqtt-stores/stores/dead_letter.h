@@ -42,6 +42,6 @@ struct stores_retried {
     uint64_t after;  /* for the next page; `until` at the end */
 };
 typedef void stores_retried_cb(void *arg, const struct stores_retried *result);
-/* Moves the selected dead letters of one page. After a failure, some may be in both queues. Needs format 5. */
+/* Moves the selected dead letters of one page. After a failure, some may be in both queues. */
 void stores_dead_letters_retry(struct stores_client *c, const struct stores_retry *what,
                                stores_retried_cb *cb, void *arg);

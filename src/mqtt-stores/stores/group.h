@@ -1,6 +1,6 @@
 /* The queues of shared subscriptions (inbox/group.h), for the connections that take their messages.
  *
- * Threads and lifetime are those of stores.h. All of this needs FORMAT_CAN_GROUP_QUEUES. A publisher
+ * Threads and lifetime are those of stores.h. A publisher
  * names a queue as a receiver of stores_insert, and a member reads its leases with stores_fetch.
  *
  * SPDX-License-Identifier: Apache-2.0 */

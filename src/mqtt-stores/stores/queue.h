@@ -1,6 +1,6 @@
 /* Named queues (inbox/named.h). Their readers are members as in stores/group.h.
  *
- * Threads and lifetime are those of stores.h. All of this needs FORMAT_CAN_NAMED_QUEUES. E_NO_SESSION:
+ * Threads and lifetime are those of stores.h. E_NO_SESSION:
  * there is no such queue.
  *
  * SPDX-License-Identifier: Apache-2.0 */
@@ -44,7 +44,7 @@ struct stores_removal {
     size_t count;
     bool is_dead; /* they have become dead letters */
 };
-/* Removes messages that are stored elsewhere, and passes on their number. Needs format 5. */
+/* Removes messages that are stored elsewhere, and passes on their number. */
 void stores_queue_remove(struct stores_client *c, const struct stores_removal *r,
                          stores_purged_cb *cb, void *arg);
 

@@ -10,7 +10,7 @@
 /* Publishers know no incarnation of a shared subscription, and pass 0. */
 uint64_t stores_room_id(struct str client, uint64_t incarnation);
 
-/* These two are hints. Both are false before format 5. */
+/* These two are hints. */
 bool stores_room_is_short(const struct stores_client *c);
 bool stores_room_is_short_in(const struct stores_client *c, uint64_t id);
 

@@ -169,10 +169,9 @@ static int table_open(struct stores *s, enum stores_table table, const struct kv
 static int tables_open(struct stores *s)
 {
     static const struct retain_conf retain;
+    static const _Atomic bool always = true;
     struct dist_conf dist = {s->index};
     s->dist = dist;
-    s->inbox.has_coarse_splits = &s->has_coarse_splits;
-    s->inbox.keeps_copies = &s->keeps_copies;
     const struct stores_conf *c = &s->conf;
     struct kv_store_conf conf[STORES_TABLE_COUNT] = {
         [STORES_TABLE_DIST] = {.name = "dist.worker",
@@ -187,9 +186,8 @@ static int tables_open(struct stores *s)
                                .is_one_loop = true}, /* the index has one writer */
         [STORES_TABLE_INBOX] = {.name = "inbox.store",
                                 .ops = inbox_machine(),
-                                .machine_conf = &s->inbox,
                                 .is_sharded = true,
-                                .has_value_files = &s->has_value_files,
+                                .has_value_files = &always,
                                 .host = {.arg = s,
                                          .effect = stores_push_effect,
                                          .leader = on_inbox_leader_change,
@@ -227,10 +225,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
 {
     struct stores *s = mem_new(sizeof *s);
     s->conf = *conf;
-    s->has_coarse_splits = conf->has_old_format;
-    s->keeps_copies = conf->has_old_format;
-    s->has_value_files = s->has_retained_value_files = !conf->has_old_format;
-    s->format = conf->has_old_format ? FORMAT_FIRST : FORMAT_NEWEST;
+    stores_format_raise(s, conf->has_old_format ? FORMAT_PREVIOUS : FORMAT_NEWEST);
     if (s->conf.timeout_usec == 0)
         s->conf.timeout_usec = CONTACT_OPERATION_USEC;
     if (s->conf.connect_usec == 0)

@@ -64,7 +64,7 @@ struct stores_delivery {
 
 struct stores_will {
     struct str tenant, client;
-    struct codec_msg_origin origin; /* older versions have stored only parts of it, or none */
+    struct codec_msg_origin origin; /* earlier releases have stored only parts of it, or none */
     const struct codec_msg *msg;    /* its incarnation and exchange identify repetitions */
     uint64_t id;
     uint64_t alive_hlc; /* as in struct stores_retain_rules */
@@ -161,7 +161,7 @@ struct stores_conf {
     unsigned durability; /* enum kv_durability for all three stores */
     struct stores_memory (*measure_memory)(void *arg); /* on any loop; may be NULL */
     void *measure_arg;
-    bool has_old_format; /* FORMAT_FIRST until stores_format_raise */
+    bool has_old_format; /* FORMAT_PREVIOUS until stores_format_raise */
     bool has_tiny_steps; /* for simulators: a few receivers of a few bytes make a broadcast */
 };
 
@@ -229,17 +229,16 @@ void stores_match_some(struct stores_client *c, struct str tenant, struct str to
  * hexadecimal digits. */
 struct stores_route {
     struct str tenant;
-    struct str filter;   /* without $share/group/ */
-    struct str group;    /* empty: not a shared subscription */
-    bool is_ordered;     /* $oshare */
-    uint64_t conn_id;    /* of a member; not used for the route of a node */
-    uint8_t options;     /* of a member: set of enum dist_option */
-    uint32_t sub_id;     /* of a member; 0: none */
-    uint32_t member_max; /* MaxSharedGroupMembers; 0: no limit */
+    struct str filter; /* without $share/group/ */
+    struct str group;  /* empty: not a shared subscription */
+    bool is_ordered;   /* $oshare */
+    uint64_t conn_id;  /* of a member; not used for the route of a node */
+    uint8_t options;   /* of a member: set of enum dist_option */
+    uint32_t sub_id;   /* of a member; 0: none */
 };
 
 /* done(OK) is called when the route is committed and the index of this node matches it, even if the
- * index is STORES_INDEX_PARTIAL. E_LIMIT: the group is full. Additions and removals of one route take
+ * index is STORES_INDEX_PARTIAL. Additions and removals of one route take
  * effect in the order of the calls on one loop. */
 void stores_route_add(struct stores_client *c, const struct stores_route *r, stores_done *done,
                       void *arg);
@@ -253,12 +252,10 @@ bool stores_has_room_for_removals(const struct stores_client *c);
 /* True: the tables are gone, so a callback must not begin further requests. */
 bool stores_is_stopping(const struct stores_client *c);
 
-/* Tells whether all nodes know this feature. */
+/* Tells whether the data format in use has this feature. */
 bool stores_can(const struct stores_client *c, enum format_feature feature);
 /* Switches to a later format for good. Call it on any loop. */
 void stores_format_raise(struct stores *s, enum format format);
-/* Tells whether the switch to long queues is so recent that other nodes may not have made it. */
-bool stores_has_just_switched(const struct stores_client *c);
 
 /* One session of a client under one of its owners. */
 struct stores_session {
@@ -273,11 +270,9 @@ struct stores_attach {
     uint64_t conn_id;    /* of the owner on this loop, as used in deliver() and disconnect() */
     bool is_clean;       /* Clean Start: delete an existing session, after its will was published */
     uint32_t expiry_sec; /* 0: the session ends with the connection; UINT32_MAX: never */
-    uint32_t receive_max; /* Receive Maximum of the client: limits unacknowledged pushes */
-    /* As in stores_queue_limits, until FORMAT_CAN_LONG_QUEUES. A queue then has at most
-     * INBOX_LIMIT_MAX messages. */
-    uint64_t queue_len_max, queue_byte_max;
-    bool is_drop_oldest; /* QoS0DropOldest */
+    uint32_t receive_max;   /* Receive Maximum of the client: limits unacknowledged pushes */
+    uint64_t queue_len_max; /* only for stores_session_info.limit */
+    bool is_drop_oldest;    /* QoS0DropOldest */
     struct str user;
     bool binds_user, ignores_binding; /* as in struct inbox_attach */
     struct str address;               /* address of the client; stored with the will */
@@ -324,8 +319,7 @@ struct stores_attached {
     const struct stores_replay *replays;
     size_t replay_count;
     struct str groups;  /* its shared subscriptions, for stores_session_filter */
-    bool has_groups;    /* false: the leader has an older version and has not listed them */
-    uint32_t sub_count; /* of all kinds; 0 from a leader of an older version */
+    uint32_t sub_count; /* of all kinds */
     bool has_wills;     /* the wills of earlier connections may not be published yet */
 };
 typedef void stores_attached_cb(void *arg, const struct stores_attached *a);
@@ -346,8 +340,7 @@ struct stores_detach {
     /* all messages that were sent to the client are below this number; 0: unknown */
     uint64_t sent_seq;
     struct str reason; /* stores_will.event */
-    /* These have no effect before FORMAT_CAN_LATE_WILLS. */
-    usec_t alive_at; /* not 0: the connection has ended through its node, and worked until then */
+    usec_t alive_at;   /* not 0: the connection has ended through its node, and worked until then */
     uint32_t will_delay_sec_min; /* with alive_at */
     usec_t ended_at; /* without alive_at: the client has made its will due then; 0: not yet */
 };
@@ -359,9 +352,8 @@ struct stores_sub {
     struct codec_topic_filter filter; /* parsed; its texts are views */
     uint8_t options;                  /* set of enum dist_option */
     uint32_t sub_id;
-    uint32_t sub_max;    /* MaxTopicFiltersPerInbox */
-    uint32_t member_max; /* MaxSharedGroupMembers */
-    /* With FORMAT_CAN_STORED_REPLAYS: a replay begins at this position, which is opaque. Empty: none. */
+    uint32_t sub_max; /* MaxTopicFiltersPerInbox */
+    /* A replay begins at this position, which is opaque. Empty: none. */
     struct str replay_position;
     bool is_replay_only_if_new;
 };
@@ -398,7 +390,7 @@ struct stores_inserted {
      * longer exists; E_UNKNOWN: some receivers may have stored it */
     enum outcome outcome;
     /* number of receivers by result (enum inbox_outcome); gone: the session no longer exists */
-    uint32_t stored, pushed, dropped, displaced, duplicate, gone, away;
+    uint32_t stored, pushed, dropped, displaced, duplicate, gone;
     uint32_t refused;  /* the publisher must not get a successful acknowledgement */
     uint32_t deferred; /* those of them that let a repetition of the message wait for room */
     /* A receiver whose queue was full, and its user name: views for the callback. Empty: none, or
@@ -424,8 +416,6 @@ struct stores_origin {
      * 0: none */
     uint64_t cancel_group;
     usec_t patience; /* kv_proposal.patience */
-    /* store the message only for connected receivers; the others count as away */
-    bool is_for_connected;
     bool is_will;
     bool has_copies;      /* a session may be listed several times, and stores each copy */
     bool is_acknowledged; /* so nobody can repeat it, as with a will */
@@ -489,8 +479,12 @@ struct stores_exchange {
     enum outcome outcome;
     uint64_t exchange;
     uint64_t floor;
-    bool is_repeated; /* the inbox had the packet identifier already */
+    struct str
+        assigned; /* a view for the callback; empty unless an earlier release began the exchange */
 };
+/* Tells whether format 1 or 2 has given the message to one member of this group. No other member may get it
+ * then [MQTT5 4.8.2]. group: the hash by which the broker identifies it. */
+bool stores_exchange_has_member(struct str assigned, uint64_t group);
 struct stores_packet {
     uint16_t id;
     usec_t patience; /* kv_proposal.patience */
@@ -499,17 +493,6 @@ typedef void stores_exchange_cb(void *arg, const struct stores_exchange *x);
 void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,
                          const struct stores_packet *packet, uint64_t cancel_group,
                          stores_exchange_cb *cb, void *arg);
-/* Stores which member of a shared subscription gets a QoS 2 message (struct inbox_assign). member:
- * the assigned member, a view for the callback. */
-struct stores_assign {
-    uint64_t exchange;
-    uint64_t group;
-    struct str member, gone_member;
-};
-typedef void stores_assigned_cb(void *arg, enum outcome outcome, struct str member);
-void stores_assign(struct stores_client *c, const struct stores_session *s,
-                   const struct stores_assign *a, uint64_t cancel_group, stores_assigned_cb *cb,
-                   void *arg);
 /* E_NO_SUB: the packet identifier was not stored. */
 void stores_qos2_release(struct stores_client *c, const struct stores_session *s,
                          const struct stores_packet *packet, stores_done *done, void *arg);
@@ -568,12 +551,11 @@ void stores_await_wills(struct stores_client *c, struct str tenant, struct str c
 void stores_delete_session(struct stores_client *c, const struct stores_session *s,
                            stores_done *done, void *arg);
 
-/* Lets the next login of any user take the session. Needs FORMAT_CAN_BOUND_SESSIONS. */
+/* Lets the next login of any user take the session. */
 void stores_unbind_session(struct stores_client *c, const struct stores_session *s,
                            stores_done *done, void *arg);
 
-/* Drops all queued messages of a session, and passes on their number. E_NO_SESSION; E_INVALID
- * unless FORMAT_CAN_LONG_QUEUES. */
+/* Drops all queued messages of a session, and passes on their number. E_NO_SESSION. */
 typedef void stores_purged_cb(void *arg, enum outcome outcome, uint64_t count);
 void stores_purge_queue(struct stores_client *c, struct str tenant, struct str client,
                         stores_purged_cb *cb, void *arg);

@@ -218,7 +218,7 @@ static void connect_attached(void *arg, const struct stores_attached *a)
         session_notify_attached(c, a);
     else
         broker_conn_step(c, &(struct session_event){.type = SESSION_EV_ATTACHED});
-    if (c->is_open && a->is_present && a->has_groups)
+    if (c->is_open && a->is_present)
         broker_member_resume(c, a->groups);
     else if (c->is_open && a->is_present)
         broker_member_resume_later(c);
@@ -329,7 +329,6 @@ static void inbox_attach(struct broker_conn *c)
         .expiry_sec = a->is_persistent ? a->expiry_sec : 0,
         .receive_max = receive_max(c->client.connecting->connect),
         .queue_len_max = (uint64_t)s->session_inbox_size,
-        .queue_byte_max = c->tenant->limits.queue_bytes_max,
         .is_drop_oldest = s->qos0_drop_oldest != 0,
         .user = c->user.view,
         .binds_user = broker_binding_is_on(c),

@@ -386,7 +386,6 @@ static struct stores_sub stored_sub(const struct broker_conn *c, const struct se
                              (in->is_retain_as_published ? DIST_OPTION_AS_PUBLISHED : 0)),
         .sub_id = sub_id,
         .sub_max = (uint32_t)set->max_topic_filters_per_inbox,
-        .member_max = (uint32_t)set->max_shared_group_members,
     };
 }
 

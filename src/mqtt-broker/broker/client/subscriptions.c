@@ -147,8 +147,7 @@ struct stores_route broker_subscribe_shared_route(struct broker_conn *c,
         .is_ordered = s->is_ordered,
         .conn_id = c->conn_id,
         .options = (uint8_t)(s->qos | (s->is_as_published ? DIST_OPTION_AS_PUBLISHED : 0)),
-        .sub_id = s->sub_id,
-        .member_max = (uint32_t)c->settings->value.max_shared_group_members};
+        .sub_id = s->sub_id};
 }
 
 bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *lost,

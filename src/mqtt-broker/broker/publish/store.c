@@ -57,7 +57,7 @@ static void early_insert_done(void *arg, const struct stores_inserted *r)
                                         .tenant = e->tenant->name.view,
                                         .client = str_view(e->topic + e->topic_len, e->client_len),
                                         .count = e->count - r->stored - r->pushed - r->dropped -
-                                                 r->displaced - r->duplicate - r->gone - r->away,
+                                                 r->displaced - r->duplicate - r->gone,
                                         .cause = BROKER_LOSS_NOT_STORED,
                                         .is_qos0 = e->is_qos0});
     e->loop->publish.early_acked_bytes -= e->bytes;

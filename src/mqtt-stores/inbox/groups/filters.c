@@ -51,11 +51,14 @@ void inbox_filters_replace(struct inbox_apply_ctx *st, struct inbox_session *s,
     for (struct str rest = inbox_subs_encoded(s); inbox_sub_next(&rest, &sub);)
         if (!inbox_filter_is_retired(&sub) && !filter_find(f->filters, sub.filter, &found))
             inbox_sub_put(&gone, &sub);
+
+    /* A declaration of format 4 retires nothing: it deletes the filters at once. */
     for (struct str rest = buf_str(&gone); inbox_sub_next(&rest, &sub);)
         (f->retires_filters ? retire : inbox_subs_delete)(st, s, sub.filter);
     if (gone.n > 0 && !f->retires_filters)
         inbox_notify_routes_gone(st, s, buf_str(&gone));
     buf_deinit(&gone);
+
     for (struct str rest = f->filters; inbox_sub_next(&rest, &sub);)
         if (!is_current(s, sub.filter))
             filter_store(st, s, &sub);

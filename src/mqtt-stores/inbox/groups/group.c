@@ -18,7 +18,7 @@ void inbox_command_join(struct buf *out, const struct inbox_join *j)
     inbox_put_u64(out, INBOX_TAG(join_command, version), j->version);
     inbox_put_u64(out, INBOX_TAG(join_command, role), j->role);
     inbox_put_u64(out, INBOX_TAG(join_command, member_max), j->member_max);
-    inbox_put_u64(out, INBOX_TAG(join_command, takes_due_first), j->takes_due_first);
+    inbox_put_u64(out, INBOX_TAG(join_command, takes_due_first), 1);
 }
 
 void inbox_command_progress(struct buf *out, const struct inbox_progress *p)
@@ -204,6 +204,8 @@ static struct inbox_member *member_add(struct inbox_apply_ctx *st, struct inbox_
         inbox_lease_notify(st, s, g->member[i], /*is_removed=*/true);
         member_remove(st, s, g->member[i]);
     }
+
+    /* A failed message that is due waits again only behind others. Before format 5, it always did. */
     if (g->member_count == 1 && (!f->takes_due_first || inbox_retry_has_others(g)))
         inbox_retry_postpone(st, s);
     roles_changed(st, s);

@@ -117,8 +117,7 @@ static struct inbox_member *taker_of(const struct inbox_group *g, struct inbox_l
 
 /* --- effects */
 
-/* Only format 4 counts repeats, so nodes of protocol 4 can read all earlier leases. No lease
- * has the number 0. */
+/* No lease has the number 0, so a 0 announces the counters of a repeated one. */
 static void lease_info_put(struct buf *b, struct inbox_group *g, const struct inbox_lease *l)
 {
     if (l->repeats > 0) {
@@ -310,7 +309,7 @@ void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, str
     }
     run->to = l->seq + 1;
     run->bytes = usec_add(run->bytes, l->size != 0 ? l->size : size);
-    if (named == NULL) /* replicas of protocol 4 delete each row at once, and all must agree */
+    if (named == NULL) /* all releases delete its rows one by one, and replicas must agree */
         inbox_run_end(st, s, run);
     inbox_lease_free(lane, l);
     inbox_lane_changed(lane);

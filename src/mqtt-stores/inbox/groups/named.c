@@ -101,7 +101,7 @@ void inbox_command_declare(struct buf *out, const struct inbox_declaration *d)
     inbox_put_u64(out, INBOX_TAG(declare_command, replaced_version),
                   inbox_named_version(d->replaced));
     options_put(out, d);
-    inbox_put_u64(out, INBOX_TAG(declare_command, retires_filters), d->retires_filters);
+    inbox_put_u64(out, INBOX_TAG(declare_command, retires_filters), 1);
     inbox_put_str(out, INBOX_TAG(declare_command, filters), d->filters);
 }
 

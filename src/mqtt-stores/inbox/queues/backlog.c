@@ -1,7 +1,7 @@
 /* The messages of a queue that exist only in rows.
  * SPDX-License-Identifier: Apache-2.0
  *
- * The backlog is the end of the queue, behind the items that format 1 keeps in memory (queue.c).
+ * The backlog is the end of the queue, behind any items of format 1 or 2 (legacy/items.c).
  * Its rows BACKLOG are not loaded, except the last one, which gives the end of the queue.
  *
  * 1. The offset of a message is the number of bytes up to its end, counted from the time when the

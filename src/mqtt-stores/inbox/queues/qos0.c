@@ -7,7 +7,8 @@
  *
  * 1. The messages of a run count as equally large. The error ends when the run has left the queue.
  * 2. A run takes no more messages once it has lost one.
- * 3. Before format 6, each message is an item, and its key has only its seq. */
+ * 3. A single message is an item of its own, and its key has only its seq. Formats 1 to 5 wrote only
+ * these, and a salvage still does (mend.c). */
 #include "inbox/queues/queue_priv.h"
 
 #define RUN_BYTES_MAX (1u << 30)

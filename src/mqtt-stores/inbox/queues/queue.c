@@ -1,17 +1,12 @@
-/* The queues of a session, and the phases of its messages.
+/* The queues of a session: their memory, their counters and what they add to the statistics.
  * SPDX-License-Identifier: Apache-2.0
  *
- * 1. The first messages after acked have an item if they were stored in format 1. The others are the
- * backlog (backlog.c).
- * 2. An item in the phase QUEUED has a row OLD_MESSAGE and possibly a shared message. An item in
- * another phase has a row OLD_PHASE, no size and no shared message.
- * 3. An exchange of a publisher is stored once. Format 1 searches duplicates among the items and among
- * the exchanges that have left the queue.
- * 4. An absent session that has only a backlog rests: it keeps two offsets and its holds in place of
+ * 1. The messages of QoS 1 and 2 are the backlog (backlog.c). After an upgrade, items may precede it
+ * (legacy/items.c).
+ * 2. An absent session that has only a backlog rests: it keeps two offsets and its holds in place of
  * s->live. So a command for a whole fleet needs no memory.
  *
  * Messages are opaque bytes here. */
-#include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/queues/payload_priv.h"
@@ -291,7 +286,7 @@ uint64_t inbox_machine_key_bytes(const void *m)
     return ((const struct inbox_machine *)m)->queues.key_bytes;
 }
 
-/* --- removing items */
+/* --- removing items (legacy/items.c), which the end of any session does */
 
 /* Removes the row, the size and the shared message of an item. The item itself stays, to detect
  * duplicates. */
@@ -305,82 +300,6 @@ void inbox_item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s
     item->size = 0;
 }
 
-static void seen_add(struct inbox_live *l, uint64_t publisher, uint64_t exchange, uint64_t floor)
-{
-    l->seen = mem_grow(l->seen, &l->seen_cap, l->seen_count + 1, sizeof *l->seen);
-    l->seen[l->seen_count++] = (struct inbox_seen){publisher, exchange, floor};
-}
-
-void inbox_seen_load(struct inbox_live *l, struct str list)
-{
-    for (struct codec_cursor c = codec_cursor_of(list); !c.bad;) {
-        uint64_t publisher = codec_cursor_varint(&c), exchange = codec_cursor_varint(&c);
-        uint64_t floor = codec_cursor_varint(&c);
-        if (!c.bad)
-            seen_add(l, publisher, exchange, floor);
-    }
-}
-
-#define FLOOR_SLOTS ((size_t)2 * INBOX_DEDUP_MAX)
-
-/* Returns the slot of a publisher in the hash table `slot`. Its value is the position, counted from
- * the end of l->seen, of the publisher's exchange with the highest floor; 0: none. */
-static uint16_t *floor_slot(const struct inbox_live *l, uint16_t *slot, uint64_t publisher)
-{
-    size_t i = hash_u64(publisher) % FLOOR_SLOTS;
-    while (slot[i] != 0 && l->seen[l->seen_count - slot[i]].publisher != publisher)
-        i = (i + 1) % FLOOR_SLOTS;
-    return &slot[i];
-}
-
-/* Forgets the exchanges below the floor of their publisher, which are released and never come
- * again, and the oldest ones above the limit. */
-static void seen_prune(struct inbox_live *l)
-{
-    uint16_t slot[FLOOR_SLOTS] = {0};
-    size_t first_kept = l->seen_count;
-    /* newest first, because the newest of a publisher has its latest floor */
-    for (size_t i = l->seen_count; i-- > 0 && l->seen_count - first_kept < INBOX_DEDUP_MAX;) {
-        struct inbox_seen e = l->seen[i];
-        uint16_t *highest = floor_slot(l, slot, e.publisher);
-        uint64_t floor = *highest != 0 ? l->seen[l->seen_count - *highest].floor : 0;
-        if (e.exchange < e.floor || e.exchange < floor)
-            continue;
-        l->seen[--first_kept] = e;
-        if (*highest == 0 || e.floor > floor)
-            *highest = (uint16_t)(l->seen_count - first_kept);
-    }
-    l->seen_count -= first_kept;
-    memmove(l->seen, l->seen + first_kept, l->seen_count * sizeof *l->seen);
-}
-
-/* Writes the row OLD_SEEN with the exchanges that are remembered to detect duplicates, or deletes it. */
-static void seen_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
-{
-    struct inbox_machine *m = st->m;
-    const struct inbox_live *l = s->live;
-    if (l == NULL || l->seen_count == 0) {
-        range_out_del(st->out, inbox_row_key(m, s, INBOX_ROW_OLD_SEEN));
-        return;
-    }
-    size_t opened = codec_record_open(inbox_row_begin(st), INBOX_TAG(seen_row, exchanges));
-    for (size_t i = 0; i < l->seen_count; i++) {
-        buf_put_varint(&m->value, l->seen[i].publisher);
-        buf_put_varint(&m->value, l->seen[i].exchange);
-        buf_put_varint(&m->value, l->seen[i].floor);
-    }
-    codec_record_close(&m->value, opened);
-    range_out_put(st->out, inbox_row_key(m, s, INBOX_ROW_OLD_SEEN), buf_str(&m->value));
-}
-
-void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
-                         const struct inbox_insert_message *f)
-{
-    seen_add(inbox_live_ensure(s), f->publisher, f->exchange, f->floor);
-    seen_prune(s->live);
-    seen_write(st, s);
-}
-
 /* Removes the first item of the QoS 1 and 2 queue. */
 void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
@@ -392,68 +311,7 @@ void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
     inbox_ring_pop(&s->live->queue);
 }
 
-/* --- commit */
-
-/* Moves an item to a later phase. Its first phase replaces the row OLD_MESSAGE by a new row OLD_PHASE. */
-static void phase_set(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_item *item,
-                      uint64_t seq, uint8_t phase)
-{
-    bool is_first = item->phase == INBOX_PHASE_QUEUED;
-    if (is_first)
-        inbox_item_drop_message(st, s, item, INBOX_ROW_OLD_MESSAGE, seq);
-    item->phase = phase;
-    struct buf *v = inbox_row_begin(st);
-    inbox_put_u64(v, INBOX_TAG(message_row, phase), item->phase);
-    inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
-    inbox_put_u64(v, INBOX_TAG(message_row, exchange), item->exchange);
-    inbox_put_u64(v, INBOX_TAG(message_row, floor), item->floor);
-    struct str key = inbox_row_key_seq(st->m, s, INBOX_ROW_OLD_PHASE, seq);
-    if (is_first)
-        range_out_put_new(st->out, key, buf_str(v));
-    else
-        range_out_put(st->out, key, buf_str(v));
-}
-
-/* Records PUBRECs, and acknowledgements out of order. Such a message is never sent again, so a row
- * with its phase replaces the row with its payload. */
-static void commit_phases(struct inbox_apply_ctx *st, struct inbox_session *s, struct str phases)
-{
-    struct inbox_msg_phase change;
-    while (inbox_reply_phase(&phases, &change)) {
-        if (change.seq <= s->acked || change.seq >= s->next || s->live == NULL)
-            continue;
-        if (change.seq - s->acked > s->live->queue.count) {
-            inbox_backlog_set_phase(st, s, change.seq, change.phase);
-            continue;
-        }
-        struct inbox_item *item = inbox_ring_at(&s->live->queue, change.seq - s->acked - 1);
-        if (change.phase > item->phase) /* a phase never goes back */
-            phase_set(st, s, item, change.seq, change.phase);
-    }
-}
-
-/* Removes all messages up to acked, whose offset is given. True when an exchange was added to
- * l->seen. */
-static bool commit_acked(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t acked,
-                         uint64_t offset)
-{
-    struct inbox_live *l = s->live;
-    bool has_seen = false;
-    acked = acked < s->next ? acked : s->next - 1;
-    while (s->acked < acked && l->queue.count > 0) {
-        const struct inbox_item *item = inbox_ring_at(&l->queue, 0);
-        if (item->publisher != 0) {
-            seen_add(l, item->publisher, item->exchange, item->floor);
-            has_seen = true;
-        }
-        inbox_item_pop(st, s);
-    }
-    if (s->acked < acked)
-        inbox_backlog_remove(st, s, s->acked + 1, acked + 1,
-                             offset > l->acked_offset ? offset - l->acked_offset : 0);
-    inbox_gap_skip(st, s, /*lane=*/0);
-    return has_seen;
-}
+/* --- counters */
 
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
@@ -471,38 +329,6 @@ void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session
     if (inbox_session_segments(s) != NULL)
         inbox_put_u64(v, INBOX_TAG(counters_row, sent), s->live->segments->sent);
     range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_COUNTERS), buf_str(v));
-}
-
-/* Applies the acknowledgements of the client: removes finished messages and records the phases of
- * others. */
-void inbox_apply_commit(struct inbox_apply_ctx *st, struct str fields)
-{
-    const struct inbox_commit_command f = inbox_commit_command_of(fields);
-    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
-    if (s == NULL)
-        return;
-    uint64_t acked = s->acked, qos0_acked = s->qos0_acked, queued = inbox_queue_count(s);
-    bool has_seen = commit_acked(st, s, f.acked, f.offset);
-    while (s->qos0_acked < f.qos0_acked && s->qos0_acked + 1 < s->qos0_next)
-        (void)inbox_qos0_drop(st, s);
-    inbox_holds_pass(st, s);
-    commit_phases(st, s, f.phases);
-    if (has_seen) {
-        seen_prune(s->live);
-        seen_write(st, s);
-    }
-    if (inbox_expiry_note_sent(s, f.sent) || s->acked != acked || s->qos0_acked != qos0_acked)
-        inbox_counters_write(st, s);
-    inbox_queue_changed(st->m, s);
-    /* messages beyond the window were not pushed */
-    if (queued > s->window && s->acked + 1 < s->next)
-        inbox_notify_backlog(st, s);
-    struct buf *r = &st->out->reply;
-    inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_u64(r, INBOX_TAG(reply_record, acked), s->acked);
-    inbox_put_u64(r, INBOX_TAG(reply_record, next), s->next);
-    inbox_put_u64(r, INBOX_TAG(reply_record, qos0_acked), s->qos0_acked);
-    inbox_put_u64(r, INBOX_TAG(reply_record, qos0_next), s->qos0_next);
 }
 
 void inbox_queues_reset(struct inbox_machine *m)

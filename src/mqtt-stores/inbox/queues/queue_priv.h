@@ -32,7 +32,7 @@ struct inbox_content {
     struct inbox_shared_message *shared;
 };
 
-/* A run of a QoS 0 queue (qos0.c), or one message of a queue of format 1. */
+/* A run of a QoS 0 queue (qos0.c), or one message of format 1 or 2 (legacy/items.c). */
 struct inbox_item {
     struct inbox_shared_message *shared; /* NULL: the message is in its own row, or finished */
     union {
@@ -41,7 +41,7 @@ struct inbox_item {
         };
         struct {                      /* QoS 0 */
             uint64_t seq, expires_ms; /* 0: it never expires */
-            uint64_t run; /* the seq with which it began; 0: one message of an older format */
+            uint64_t run;             /* the seq with which it began; 0: a single message */
         };
     };
     uint32_t size;         /* counts for byte_max; of a run: all that it ever had */
@@ -96,7 +96,7 @@ struct inbox_live {
     struct inbox_session *session;
     /* not replicated: session->acked at the last reminder; UINT64_MAX: none yet */
     uint64_t acked_at_reminder;
-    struct inbox_ring queue, qos0; /* queue: the first messages, if they have format 1 */
+    struct inbox_ring queue, qos0; /* queue: the items before the backlog (legacy/items.c) */
     uint64_t qos0_count;
     struct list holds[2];              /* by first seq: of the backlog, and of the QoS 0 queue */
     uint64_t item_bytes;               /* of both rings */
@@ -108,8 +108,8 @@ struct inbox_live {
     uint64_t expiry_ms;              /* not replicated: time of the next inbox_expiry_run */
     struct inbox_usage counted;      /* as of the last inbox_queue_changed */
     struct inbox_group *group;       /* of the queue of a shared subscription; else NULL */
-    struct inbox_dedup *dedup;       /* for format 3; NULL: none */
-    struct inbox_seen *seen;         /* for format 1; oldest first */
+    struct inbox_dedup *dedup;       /* NULL: none */
+    struct inbox_seen *seen;         /* of legacy/seen.c; oldest first */
     size_t seen_count, seen_cap;
     struct inbox_inbound *inbound;
     size_t inbound_count, inbound_cap; /* ordered by packet identifier */
@@ -211,14 +211,9 @@ void inbox_live_free_if_empty(struct inbox_machine *m, struct inbox_session *s);
 void inbox_live_free(struct inbox_live *l);
 struct inbox_item *inbox_ring_push(struct inbox_ring *r);
 void inbox_ring_pop(struct inbox_ring *r);
-void inbox_seen_load(struct inbox_live *l, struct str list); /* the row OLD_SEEN */
 void inbox_item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s,
                              struct inbox_item *item, enum inbox_row letter, uint64_t seq);
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
-/* Remembers an exchange whose message was not queued. */
-void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
-                         const struct inbox_insert_message *f);
-void inbox_apply_commit(struct inbox_apply_ctx *st, struct str fields);
 void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s);
 
 /* qos0.c */
@@ -228,7 +223,7 @@ struct str inbox_qos0_key(struct inbox_machine *m, const struct inbox_session *s
 uint64_t inbox_qos0_item_bytes(const struct inbox_item *item);
 uint64_t inbox_qos0_payload_bytes(const struct inbox_item *item);
 /* Appends a message and returns its seq. Runs with messages of different sizes have at most
- * mixed_bytes_max; 0: the message gets the older format, which has no runs. */
+ * mixed_bytes_max; 0: the message is a single one, outside any run. */
 uint64_t inbox_qos0_append(struct inbox_apply_ctx *st, struct inbox_session *s,
                            const struct inbox_content *content, uint64_t expires_ms,
                            uint64_t mixed_bytes_max);

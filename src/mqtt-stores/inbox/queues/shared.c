@@ -221,7 +221,7 @@ void inbox_shared_loaded(struct inbox_machine *m)
 
 bool inbox_shared_is_join_due(const struct inbox_machine *m)
 {
-    return m->queues.may_have_copies && (m->conf == NULL || !*m->conf->keeps_copies);
+    return m->queues.may_have_copies;
 }
 
 static void refer_to_original(void *arg, struct inbox_shared_message **ref)

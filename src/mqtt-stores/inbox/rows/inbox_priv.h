@@ -29,7 +29,7 @@ struct inbox_owner_entry {
     struct list push_link;     /* in machine.pushing */
 };
 
-/* The chosen member of each shared subscription, as a list for inbox_assigned_next. */
+/* What legacy/assign.c has stored, as a list for inbox_assigned_next. */
 struct inbox_assigned {
     char *p;
     uint32_t n;
@@ -60,8 +60,8 @@ struct inbox_session {
     uint64_t acked, next, qos0_acked, qos0_next;
     uint64_t exchange_next;
     uint64_t byte_max;
-    uint64_t dropped; /* messages of QoS 1 and 2, in format 3 */
-    /* limit: of the messages in each queue; window: Receive Maximum of the client */
+    uint64_t dropped; /* messages of QoS 1 and 2 */
+    /* limit and byte_max: for legacy/insert.c; window: Receive Maximum of the client */
     uint32_t expiry_sec, limit, window, sub_count;
     uint16_t client_len, user_len;
     uint8_t bucket;
@@ -75,14 +75,13 @@ struct inbox_machine {
     struct map by_name; /* sessions and groups */
     struct map orders;  /* the same by tenant and bucket (order.c) */
     struct map tenants;
-    const struct inbox_conf *conf; /* may be NULL */
-    struct heap due;               /* sessions by will or expiry time */
-    struct list pushing;           /* owners with receivers of the message that is being inserted */
-    struct list waiting;           /* attached sessions with queued messages */
-    struct list all_groups;        /* the queues of shared subscriptions */
-    struct buf start, end;         /* bounds of the range */
-    bool is_open;                  /* the range has no upper bound */
-    uint64_t next_reminder_ms;     /* not replicated: time of the next inbox_notify_stalled */
+    struct heap due;           /* sessions by will or expiry time */
+    struct list pushing;       /* owners with receivers of the message that is being inserted */
+    struct list waiting;       /* attached sessions with queued messages */
+    struct list all_groups;    /* the queues of shared subscriptions */
+    struct buf start, end;     /* bounds of the range */
+    bool is_open;              /* the range has no upper bound */
+    uint64_t next_reminder_ms; /* not replicated: time of the next inbox_notify_stalled */
     /* not replicated: this leader has notified the owners of all queues */
     bool has_notified_owners;
     uint64_t proposal_timeout_ms; /* not replicated: tick waits for its last command until then */
@@ -119,7 +118,7 @@ enum inbox_row {
     INBOX_ROW_SEGMENT = 'a',      /* seq; also a gap */
     INBOX_ROW_HOLD = 'b',         /* QoS 0 or not, seq */
     INBOX_ROW_LANE = 'c',         /* lane */
-    INBOX_ROW_OLD_SEEN = 'd',     /* format 1: the exchanges that were stored */
+    INBOX_ROW_OLD_SEEN = 'd',     /* formats 1 and 2: the exchanges that were stored */
     INBOX_ROW_SEEN = 'e',         /* publisher, exchange */
     INBOX_ROW_MARK = 'h',         /* seq; of a named queue (kept.c) */
     INBOX_ROW_USER = 'i',
@@ -129,8 +128,8 @@ enum inbox_row {
     INBOX_ROW_META = 'm',        /* identity, owner, limits */
     INBOX_ROW_NOTE = 'n',        /* seq */
     INBOX_ROW_OPTIONS = 'o',     /* of a named queue */
-    INBOX_ROW_OLD_PHASE = 'p',   /* seq; format 1: it replaces the message */
-    INBOX_ROW_OLD_MESSAGE = 'q', /* seq; format 1: a message of QoS 1 or 2 */
+    INBOX_ROW_OLD_PHASE = 'p',   /* seq; formats 1 and 2: it replaces the message */
+    INBOX_ROW_OLD_MESSAGE = 'q', /* seq; formats 1 and 2: a message of QoS 1 or 2 */
     INBOX_ROW_INBOUND = 'r',     /* packet identifier: an exchange of QoS 2 */
     INBOX_ROW_SUB = 's',         /* filter */
     INBOX_ROW_BACKLOG = 't',     /* incarnation, seq: a message */
@@ -139,7 +138,7 @@ enum inbox_row {
     INBOX_ROW_WILL = 'w',
     INBOX_ROW_EXCHANGE = 'x', /* the next number */
     INBOX_ROW_REPLAY = 'y',   /* filter */
-    INBOX_ROW_QOS0 = 'z',     /* first seq of its run (format 6), seq: a message */
+    INBOX_ROW_QOS0 = 'z',     /* first seq of its run if it has one, seq: a message */
     INBOX_ROW_END,
 };
 
@@ -181,7 +180,6 @@ static inline uint64_t inbox_session_name_bytes(const struct inbox_session *s)
 void inbox_element_put(struct buf *b, const struct inbox_element *e);
 must_use bool inbox_element_next(struct codec_cursor *c, struct inbox_element *out);
 /* The list of struct inbox_assigned: a shared subscription and its member in each element. */
-void inbox_assigned_put(struct buf *b, uint64_t group, struct str member);
 must_use bool inbox_assigned_next(struct str *rest, uint64_t *out_group, struct str *out_member);
 void inbox_assigned_set(struct inbox_assigned *a, struct str list);
 /* Decodes a receiver of an insert. */

@@ -5,6 +5,11 @@
 #include "base/mem.h"
 #include "inbox/rows/inbox_priv.h"
 
+/* Each insert has these flags. One that lacks any of them was written in a format before 6. */
+#define CURRENT_INSERT_FLAGS                                                                       \
+    ((unsigned)INBOX_FLAG_LONG | INBOX_FLAG_KEPT_YIELD | INBOX_FLAG_COMPACT |                      \
+     INBOX_FLAG_TAKES_WARNINGS)
+
 /* --- lists */
 
 /* Removes from rest what the cursor has read. Returns false if the cursor has failed. */
@@ -33,12 +38,6 @@ bool inbox_element_next(struct codec_cursor *c, struct inbox_element *out)
     out->attach_seq = codec_cursor_varint(c);
     out->is_will = codec_cursor_u8(c) != 0;
     return !c->bad;
-}
-
-void inbox_assigned_put(struct buf *b, uint64_t group, struct str member)
-{
-    buf_put_varint(b, group);
-    buf_put_sized(b, member);
 }
 
 bool inbox_assigned_next(struct str *rest, uint64_t *out_group, struct str *out_member)
@@ -93,7 +92,6 @@ void inbox_command_attach(struct buf *out, const struct inbox_attach *a)
                       (a->ignores_binding ? INBOX_FLAG_IGNORES_BINDING : 0u));
     inbox_put_u64(out, INBOX_TAG(attach_command, expiry_sec), a->expiry_sec);
     inbox_put_u64(out, INBOX_TAG(attach_command, limit), a->limit);
-    inbox_put_u64(out, INBOX_TAG(attach_command, byte_max), a->byte_max);
     inbox_put_u64(out, INBOX_TAG(attach_command, window), a->window);
     inbox_put_owner(out, &a->owner);
     inbox_put_str(out, INBOX_TAG(attach_command, user), a->user);
@@ -194,36 +192,29 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
     inbox_put_u64(out, INBOX_TAG(insert_message, exchange), m->exchange);
     inbox_put_u64(out, INBOX_TAG(insert_message, floor), m->floor);
     inbox_put_u64(out, INBOX_TAG(insert_message, flags),
-                  (m->is_for_connected ? INBOX_FLAG_FOR_CONNECTED : 0u) |
-                      (m->has_fixed_floor ? INBOX_FLAG_FIXED_FLOOR : 0u) |
-                      (m->is_long ? INBOX_FLAG_LONG : 0u) |
-                      (m->limits.ignores_kept ? INBOX_FLAG_KEPT_YIELD : 0u) |
-                      (m->limits.takes_warnings ? INBOX_FLAG_TAKES_WARNINGS : 0u) |
+                  CURRENT_INSERT_FLAGS | (m->has_fixed_floor ? INBOX_FLAG_FIXED_FLOOR : 0u) |
                       (m->limits.share.is_enforced ? INBOX_FLAG_TENANT_SHARE : 0u) |
                       (m->limits.share.may_overdraw ? INBOX_FLAG_MAY_OVERDRAW : 0u) |
                       (m->limits.share.is_overdrawn ? INBOX_FLAG_OVERDRAWN : 0u) |
                       (m->is_unrepeatable ? INBOX_FLAG_UNREPEATABLE : 0u) |
                       (m->is_never_dropped ? INBOX_FLAG_NEVER_DROPPED : 0u) |
                       (m->has_copies ? INBOX_FLAG_COPIES : 0u) |
-                      (m->is_compact ? INBOX_FLAG_COMPACT : 0u) |
                       (m->awaits_handover ? INBOX_FLAG_AWAITS_HANDOVER : 0u) |
                       (m->is_broadcast ? INBOX_FLAG_BROADCAST : 0u) |
-                      (m->is_long && m->limits.is_rejecting ? INBOX_FLAG_REJECTING : 0u));
-    if (m->is_long) {
-        inbox_put_u64(out, INBOX_TAG(insert_message, count_max), m->limits.count_max);
-        inbox_put_u64(out, INBOX_TAG(insert_message, byte_max), m->limits.byte_max);
-        inbox_put_u64(out, INBOX_TAG(insert_message, disk_max), m->limits.disk_max);
-        inbox_put_u64(out, INBOX_TAG(insert_message, disk_free), m->limits.disk_free);
-        inbox_put_u64(out, INBOX_TAG(insert_message, tenant_bytes), m->limits.share.disk_bytes);
-        inbox_put_u64(out, INBOX_TAG(insert_message, group_bytes), m->limits.share.group_bytes);
-        inbox_put_u64(out, INBOX_TAG(insert_message, name_bytes_max),
-                      m->limits.share.name_bytes_max);
-        inbox_put_u64(out, INBOX_TAG(insert_message, tenant_bytes_max),
-                      m->limits.share.disk_bytes_max);
-        inbox_put_u64(out, INBOX_TAG(insert_message, exchange_bytes_max),
-                      m->publisher != 0 ? m->limits.share.exchange_bytes_max : 0);
-        inbox_put_u64(out, INBOX_TAG(insert_message, lifetime_ms), m->lifetime_ms);
-    }
+                      (m->limits.is_rejecting ? INBOX_FLAG_REJECTING : 0u));
+
+    inbox_put_u64(out, INBOX_TAG(insert_message, count_max), m->limits.count_max);
+    inbox_put_u64(out, INBOX_TAG(insert_message, byte_max), m->limits.byte_max);
+    inbox_put_u64(out, INBOX_TAG(insert_message, disk_max), m->limits.disk_max);
+    inbox_put_u64(out, INBOX_TAG(insert_message, disk_free), m->limits.disk_free);
+    inbox_put_u64(out, INBOX_TAG(insert_message, tenant_bytes), m->limits.share.disk_bytes);
+    inbox_put_u64(out, INBOX_TAG(insert_message, group_bytes), m->limits.share.group_bytes);
+    inbox_put_u64(out, INBOX_TAG(insert_message, name_bytes_max), m->limits.share.name_bytes_max);
+    inbox_put_u64(out, INBOX_TAG(insert_message, tenant_bytes_max), m->limits.share.disk_bytes_max);
+    inbox_put_u64(out, INBOX_TAG(insert_message, exchange_bytes_max),
+                  m->publisher != 0 ? m->limits.share.exchange_bytes_max : 0);
+    inbox_put_u64(out, INBOX_TAG(insert_message, lifetime_ms), m->lifetime_ms);
+
     if (m->payload.origin != 0) {
         codec_record_bytes_begin(out, INBOX_TAG(insert_message, payload), INBOX_PAYLOAD_ID_LEN);
         inbox_payload_id_put(out, m->payload);
@@ -333,16 +324,6 @@ void inbox_command_receive(struct buf *out, const struct inbox_ref *ref, uint16_
     inbox_put_u64(out, INBOX_TAG(packet_command, packet_id), packet_id);
 }
 
-void inbox_command_assign(struct buf *out, const struct inbox_assign *a)
-{
-    command_begin(out, INBOX_K_ASSIGN);
-    inbox_put_ref(out, &a->ref);
-    inbox_put_u64(out, INBOX_TAG(assign_command, exchange), a->exchange);
-    inbox_put_u64(out, INBOX_TAG(assign_command, group), a->group);
-    inbox_put_str(out, INBOX_TAG(assign_command, member), a->member);
-    inbox_put_str(out, INBOX_TAG(assign_command, gone_member), a->gone_member);
-}
-
 void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id)
 {
     command_begin(out, INBOX_K_RELEASE);
@@ -431,10 +412,9 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->replays = f.replays;
     out->groups = f.groups;
     out->sub_count = (uint32_t)f.sub_count;
-    out->has_groups = (f.flags & INBOX_FLAG_LISTS_GROUPS) != 0;
     out->results = f.results;
     out->user = f.user;
-    out->member = f.member;
+    out->assigned = f.assigned;
     return true;
 }
 

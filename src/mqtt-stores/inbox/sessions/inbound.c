@@ -41,8 +41,8 @@ static struct str inbound_key(struct inbox_apply_ctx *st, const struct inbox_ses
     return buf_str(&st->m->key);
 }
 
-static void inbound_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
-                          const struct inbox_inbound *inbound)
+void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                         const struct inbox_inbound *inbound)
 {
     struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), inbound->exchange);
@@ -68,84 +68,15 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
     bool is_present = inbound != NULL;
     if (!is_present) {
         inbound = inbox_inbound_put(inbox_live_ensure(s), (uint16_t)packet_id, s->exchange_next++);
-        inbound_write(st, s, inbound);
+        inbox_inbound_write(st, s, inbound);
     }
     inbox_reply_outcome(st, INBOX_OK);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, flags),
                   is_present ? INBOX_FLAG_PRESENT : 0u);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, exchange), inbound->exchange);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
-}
-
-/* Returns the member of this group; an empty string when there is none yet. Appends the members of
- * the other groups to `others`. */
-static struct str find_assigned_member(const struct inbox_assigned *a, uint64_t group,
-                                       struct buf *others)
-{
-    struct str rest = str_view(a->p, a->n), entry_member, member = STR("");
-    uint64_t entry_group;
-    while (inbox_assigned_next(&rest, &entry_group, &entry_member)) {
-        if (entry_group == group)
-            member = entry_member;
-        else
-            inbox_assigned_put(others, entry_group, entry_member);
-    }
-    return member;
-}
-
-/* Chooses the member of a shared subscription for a message, and writes the reply. An earlier
- * choice stays unless that member is gone. a is NULL if the exchange has ended. Returns true if *a
- * has changed. */
-static bool assign_member(struct inbox_apply_ctx *st, const struct inbox_assign_command *f,
-                          struct inbox_assigned *a)
-{
-    if (a == NULL || f->member.n == 0) {
-        inbox_reply_outcome(st, INBOX_E_INVALID);
-        return false;
-    }
-    struct buf list = {0};
-    struct str member = find_assigned_member(a, f->group, &list);
-    bool is_new = member.n == 0 || str_eq(member, f->gone_member);
-    inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_str(&st->out->reply, INBOX_TAG(reply_record, member), is_new ? f->member : member);
-    if (is_new) {
-        inbox_assigned_put(&list, f->group, f->member);
-        inbox_assigned_set(a, buf_str(&list));
-    }
-    buf_deinit(&list);
-    return is_new;
-}
-
-static void assign_will(struct inbox_apply_ctx *st, const struct inbox_assign_command *f)
-{
-    struct str tenant = f->ref.tenant, client = f->ref.client;
-    uint8_t name_error = inbox_validate_name(st->m, tenant, client);
-    if (name_error != 0) {
-        inbox_reply_outcome(st, name_error);
-        return;
-    }
-    struct inbox_pending_will *w = inbox_pending_will_find(st->m, tenant, client, f->exchange);
-    if (assign_member(st, f, w != NULL ? &w->assigned : NULL))
-        inbox_pending_will_write(st, w);
-}
-
-/* Stores which member of a shared subscription gets an inbound QoS 2 message, or a will (attach_seq 0). */
-void inbox_apply_assign(struct inbox_apply_ctx *st, struct str fields)
-{
-    const struct inbox_assign_command f = inbox_assign_command_of(fields);
-    if (f.ref.attach_seq == 0) {
-        assign_will(st, &f);
-        return;
-    }
-    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
-    if (s == NULL)
-        return;
-    struct inbox_inbound *inbound = NULL;
-    for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++)
-        if (s->live->inbound[i].exchange == f.exchange)
-            inbound = &s->live->inbound[i];
-    if (assign_member(st, &f, inbound != NULL ? &inbound->assigned : NULL))
-        inbound_write(st, s, inbound);
+    inbox_put_str(&st->out->reply, INBOX_TAG(reply_record, assigned),
+                  str_view(inbound->assigned.p, inbound->assigned.n));
 }
 
 /* Ends an inbound QoS 2 exchange after its PUBREL. An unknown packet identifier is no error. */

@@ -101,10 +101,11 @@ void inbox_apply_will_done(struct inbox_apply_ctx *st, struct str fields);
 
 /* inbound.c */
 void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields);
-void inbox_apply_assign(struct inbox_apply_ctx *st, struct str fields);
 void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields);
 struct inbox_inbound *inbox_inbound_put(struct inbox_live *l, uint16_t packet_id,
                                         uint64_t exchange);
+void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                         const struct inbox_inbound *inbound);
 uint64_t inbox_inbound_floor(const struct inbox_session *s);
 
 /* presence.c */

@@ -201,7 +201,7 @@ void inbox_session_amend_will(struct inbox_apply_ctx *st, struct inbox_session *
     if (s->will == NULL || alive_hlc == 0)
         return;
 
-    /* The token is the time of the CONNECT, unless it is from an older version. */
+    /* The token is the time of the CONNECT, unless an earlier release has stored it. */
     s->will->alive_hlc = usec_max(alive_hlc, s->token);
     if (s->will->delay_sec < delay_sec_min)
         s->will->delay_sec = delay_sec_min;

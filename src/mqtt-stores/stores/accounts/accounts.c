@@ -74,10 +74,10 @@ static void confirm_done(struct stores_op *op, enum outcome outcome, const struc
 {
     struct accounts_op *request = container_of(op, struct accounts_op, op);
 
-    /* The cluster of an old version has no accounts, or cannot answer this. */
-    bool is_old = outcome == OUTCOME_E_INVALID || kv->outcome == OUTCOME_E_NO_RANGE;
-    request->confirmed(
-        request->arg, is_old || (outcome == OUTCOME_OK && accounts_mirror_says_current(kv->bytes)));
+    /* Data of format 1 has no range of accounts until the upgraded nodes have founded it. */
+    bool has_no_accounts = kv->outcome == OUTCOME_E_NO_RANGE;
+    request->confirmed(request->arg, has_no_accounts || (outcome == OUTCOME_OK &&
+                                                         accounts_mirror_says_current(kv->bytes)));
     stores_op_free(op);
 }
 

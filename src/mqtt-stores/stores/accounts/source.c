@@ -91,9 +91,6 @@ static void on_mirror_reply(struct stores_op *op, enum outcome outcome, const st
     if (!is_wanted)
         return;
     a->mirror.request = NULL;
-    if (outcome ==
-        OUTCOME_E_INVALID) /* a leader of an older version; other replicas may be newer */
-        a->mirror.read = KV_READ_REPLICA;
     if (outcome != OUTCOME_OK)
         return;
     uint64_t digest = accounts_index_digest(a->index);
@@ -113,7 +110,6 @@ static void send_request(struct stores_accounts_state *a)
     struct stores_op *op =
         stores_op_new(a->client, STORES_TABLE_ACCOUNTS, sizeof *op, on_mirror_reply);
     op->is_query = true;
-    op->read = a->mirror.read;
     op->deadline = usec_add(net_loop_now(a->client->net), CONTACT_OPERATION_USEC);
     accounts_mirror_request(a->mirror.state, &op->bytes);
     a->mirror.request = op;
@@ -186,7 +182,7 @@ static void on_check_timer(void *arg, usec_t now)
         a->range_seen_at = a->range_seen_at ? a->range_seen_at : now;
         wait = check_source(s, r, now);
     } else if (a->range_seen_at == 0 && kv_is_ready(s->conf.kv)) {
-        set_current(a, true); /* a cluster of an older version has no accounts yet */
+        set_current(a, true); /* data of format 1 has no range of accounts yet */
     }
     net_timer_set(a->client->net, &a->check_timer, usec_add(now, wait));
 }

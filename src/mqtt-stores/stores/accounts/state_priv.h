@@ -21,7 +21,6 @@ struct stores_accounts_state {
     struct {
         struct accounts_mirror *state; /* NULL: the replica writes the index */
         struct stores_op *request;     /* the open one */
-        enum kv_read read;
         usec_t current_at;
     } mirror;
     struct net_timer check_timer;

@@ -81,31 +81,17 @@ bool stores_is_stopping(const struct stores_client *c)
 
 bool stores_can(const struct stores_client *c, enum format_feature feature)
 {
-    struct cluster_view **views = c->stores->conf.cluster_view;
-    struct format_need need = format_needs[feature];
-    if (need.format < FORMAT_RECORDED)
-        return views == NULL || cluster_all_know(views[c->loop], feature);
-    return atomic_load_explicit(&c->stores->format, memory_order_relaxed) >= need.format;
+    enum format format = atomic_load_explicit(&c->stores->format, memory_order_relaxed);
+    return format_can(format, feature);
 }
 
 void stores_format_raise(struct stores *s, enum format format)
 {
     if (format <= s->format)
         return;
-    if (format >= format_needs[FORMAT_CAN_GROUP_QUEUES].format &&
-        s->format < format_needs[FORMAT_CAN_GROUP_QUEUES].format)
-        atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
-    s->format = format;
-    s->has_value_files = format >= format_needs[FORMAT_CAN_VALUE_FILES].format;
-    s->has_retained_value_files = format >= format_needs[FORMAT_CAN_RETAINED_VALUE_FILES].format;
-    s->keeps_copies = format < format_needs[FORMAT_CAN_BROADCASTS].format;
-    if (format >= format_needs[FORMAT_CAN_FINE_SPLITS].format)
-        atomic_store(&s->has_coarse_splits, false);
-}
 
-bool stores_has_just_switched(const struct stores_client *c)
-{
-    return net_loop_now(c->net) < atomic_load(&c->stores->all_switched_at);
+    s->format = format;
+    s->has_retained_value_files = format_can(format, FORMAT_CAN_RETAINED_VALUE_FILES);
 }
 
 struct dist_index *stores_index(struct stores *s)

@@ -177,8 +177,6 @@ struct inbox_limits stores_footprint_limits(const struct stores_client *c, struc
         .disk_max = atomic_load_explicit(&s->disk_max, memory_order_relaxed),
         .disk_free = atomic_load_explicit(&s->disk_free, memory_order_relaxed),
         .is_rejecting = of_tenant->is_rejecting || s->disk.is_short,
-        .ignores_kept = stores_can(c, FORMAT_CAN_QUEUE_ROOM),
-        .takes_warnings = stores_can(c, FORMAT_CAN_WAITING_QUEUES),
     };
     if (!stores_can(c, FORMAT_CAN_TENANT_SHARES))
         return limits;

@@ -78,8 +78,7 @@ struct stores {
     unsigned dist_loop; /* the loop that writes the index and has all ranges of dist */
     struct stores_accounts_state accounts;
     struct dist_conf dist; /* configuration of the dist state machines, which it must outlive */
-    struct inbox_conf inbox;
-    _Atomic uint64_t hlc; /* the last incarnation that any loop has used */
+    _Atomic uint64_t hlc;  /* the last incarnation that any loop has used */
     /* The smallest disk budget of any node (0: none), and the smallest unused part of one. */
     _Atomic uint64_t disk_max, disk_free;
     atomic_bool may_overdraw; /* as in struct inbox_tenant_share */
@@ -89,10 +88,7 @@ struct stores {
     _Atomic usec_t groups_kept_until, publishes_held_until; /* reroute.h */
     _Atomic unsigned reroute_count;
     _Atomic enum format format;
-    _Atomic bool has_value_files, has_retained_value_files;
-    _Atomic bool keeps_copies;      /* until FORMAT_CAN_BROADCASTS */
-    _Atomic bool has_coarse_splits; /* until FORMAT_CAN_FINE_SPLITS; for the stores below */
-    _Atomic usec_t all_switched_at; /* by then all nodes have long queues too */
+    _Atomic bool has_retained_value_files;
 };
 
 /* Returns a number that is higher than every earlier result on this node. It is no time: it stays

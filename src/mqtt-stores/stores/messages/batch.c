@@ -102,9 +102,6 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
     case INBOX_E_DUPLICATE:
         r->duplicate++;
         return true;
-    case INBOX_E_AWAY:
-        r->away++;
-        return true;
     case INBOX_E_DEFERRED:
         r->deferred++;
         r->refused++;
@@ -117,6 +114,7 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
     case INBOX_E_INVALID:
         r->gone++;
         return true;
+    case INBOX_E_AWAY:
     case INBOX_E_NEEDS_BYTES:
     case INBOX_E_BOUND:
     case INBOX_E_LATER:

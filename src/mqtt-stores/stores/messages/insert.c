@@ -88,26 +88,22 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     struct stores_insert *insert = STR_PACK(&init, &init.tenant);
     list_init(&insert->link);
 
-    bool has_rules = stores_can(c, FORMAT_CAN_QUEUE_ROOM);
     struct inbox_message m = {
         .tenant = tenant,
         .publisher = msg->exchange != 0 ? msg->incarnation : 0,
         .exchange = msg->exchange,
         .floor = from->floor,
-        .is_for_connected = from->is_for_connected,
-        .is_long = stores_can(c, FORMAT_CAN_LONG_QUEUES),
         .limits = stores_footprint_limits(c, tenant, &from->limits, longest_name(r, count)),
-        .is_unrepeatable = has_rules && (from->is_will || from->is_acknowledged),
+        .is_unrepeatable = from->is_will || from->is_acknowledged,
         .is_never_dropped = msg->is_retried,
         .has_copies = from->has_copies,
-        .is_compact = stores_can(c, FORMAT_CAN_BROADCASTS),
-        .awaits_handover = msg->qos == 0 && stores_can(c, FORMAT_CAN_ORDERED_QOS0),
+        .awaits_handover = msg->qos == 0,
     };
     if (from->is_moved) {
         m.limits.disk_max = 0;
         m.limits.share.name_bytes_max = 0;
     }
-    if (msg->has_expiry && !from->is_awaited && stores_can(c, FORMAT_CAN_QUEUE_EXPIRY))
+    if (msg->has_expiry && !from->is_awaited)
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;
     if (m.publisher == 0 && must_be_stored_once(r, count))
         number_insert(c, insert, &m);
@@ -116,11 +112,10 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     /* Each queue remembers a will, or a message of QoS 2. The receivers of a broadcast share that memory,
      * but their messages expire a little later. */
     bool shares_memory = m.publisher != 0 && m.lifetime_ms == 0 && count >= SHARING_RECEIVERS_MIN;
-    m.is_broadcast =
-        m.is_compact && (shares_memory || count > stores_broadcast_step_receivers(insert));
-    if (m.is_compact && from->is_replay)
+    m.is_broadcast = shares_memory || count > stores_broadcast_step_receivers(insert);
+    if (from->is_replay)
         m.payload = stores_series_of_retained(tenant, msg);
-    else if (m.is_compact && !inbox_is_group(r[count - 1].client)) /* sessions come last */
+    else if (!inbox_is_group(r[count - 1].client)) /* sessions come last */
         m.payload = stores_series_next(c, from->audience, msg, count);
 
     /* A moved message keeps the order of its queue, not that of its publisher. */

@@ -18,8 +18,7 @@ static struct cluster_view *view_of(const struct stores_client *c)
 bool stores_places_are_needed(const struct stores_client *c, size_t payload_bytes)
 {
     return payload_bytes >= CLUSTER_PARCEL_BYTES_MIN && payload_bytes <= CLUSTER_PAYLOAD_MAX &&
-           view_of(c) != NULL && stores_can(c, FORMAT_CAN_PARCELS) &&
-           cluster_parcels_are_possible(cluster_view_link(view_of(c)));
+           view_of(c) != NULL && cluster_parcels_are_possible(cluster_view_link(view_of(c)));
 }
 
 static void node_add(struct stores_places *p, const struct uuid *node, bool is_optional)

@@ -48,8 +48,6 @@ bool stores_room_is_short_in(const struct stores_client *c, uint64_t id)
 
 void stores_room_note_short(struct stores_client *c, uint64_t id)
 {
-    if (!stores_can(c, FORMAT_CAN_QUEUE_ROOM))
-        return;
     *slot_of(c, id) = id;
     c->stores->room.short_until = net_loop_now(c->net) + REMEMBER_USEC;
 }

@@ -21,7 +21,7 @@ enum step { ADDING, REMOVING, REPORTING };
 struct declare_op {
     struct stores_op op;
     struct inbox_ref ref;
-    struct buf filters; /* for inbox_effect_filter */
+    struct buf filters; /* of the reply, for inbox_effect_filter */
     uint64_t hlc;
     enum step step;
     size_t pending_count;
@@ -66,7 +66,7 @@ static void route_done(void *arg, enum outcome outcome)
         d->outcome = outcome;
     if (--d->pending_count > 0)
         return;
-    if (d->outcome != OUTCOME_OK || !stores_can(d->op.client, FORMAT_CAN_RETIRED_FILTERS)) {
+    if (d->outcome != OUTCOME_OK) {
         declare_end(d);
     } else if (++d->step == REMOVING) {
         routes_change(d);
@@ -92,7 +92,7 @@ static void routes_change(struct declare_op *d)
         if (is_removing)
             stores_dist_route_del(d->op.client, &route, route_done, d);
         else
-            stores_dist_route_add(d->op.client, &route, /*member_max=*/0, route_done, d);
+            stores_dist_route_add(d->op.client, &route, route_done, d);
     }
     route_done(d, OUTCOME_OK);
 }
@@ -102,8 +102,6 @@ static void on_declared(struct stores_op *op, enum outcome outcome, const struct
     struct declare_op *d = container_of(op, struct declare_op, op);
     struct inbox_reply reply;
     outcome = stores_inbox_reply_take(outcome, kv, &reply);
-    if (reply.results.n > 0 || outcome != OUTCOME_OK) /* leaders of protocol 5 list no filters */
-        d->filters.n = 0;
     buf_put_str(&d->filters, reply.results);
     d->outcome = outcome;
     d->ref.incarnation = reply.incarnation;
@@ -122,23 +120,25 @@ void stores_queue_declare(struct stores_client *c, const struct stores_declarati
         c, STORES_TABLE_INBOX, STR_PACK(&init, &init.ref.tenant, &init.ref.client), on_declared);
     struct definition_queue q;
     definition_queue_init(&q, what->definition);
+
+    struct buf filters = {0};
     for (size_t i = 0; i < codec_json_count(q.filters); i++)
-        inbox_filter_put(&d->filters, definition_item(q.filters, i));
+        inbox_filter_put(&filters, definition_item(q.filters, i));
     struct inbox_declaration declaration = {
         .tenant = d->ref.tenant,
         .queue = d->ref.client,
         .definition = what->definition,
         .replaced = what->replaced,
-        .filters = buf_str(&d->filters),
+        .filters = buf_str(&filters),
         .byte_max = q.byte_max,
         .keep_sec = (uint32_t)q.keep_sec,
         .is_single = q.is_single,
         .is_dropping = str_eq(q.when_full, STR("drop")),
-        .is_delaying = str_eq(q.when_full, STR("wait")) && stores_can(c, FORMAT_CAN_WAITING_QUEUES),
-        .retires_filters = stores_can(c, FORMAT_CAN_RETIRED_FILTERS),
+        .is_delaying = str_eq(q.when_full, STR("wait")),
     };
     inbox_key(&d->op.key, d->ref.tenant, d->ref.client);
     inbox_command_declare(&d->op.bytes, &declaration);
+    buf_deinit(&filters);
     definition_queue_deinit(&q);
     stores_op_send(&d->op);
 }
@@ -201,8 +201,8 @@ void stores_queue_heal(void *client, const struct inbox_named_view *queue)
     struct inbox_sub sub;
     if (c->stores->is_stopping)
         return;
-    if (stores_can(c, FORMAT_CAN_RETIRED_FILTERS)) /* older nodes change the queue first */
-        follow_connector(c, &same);
+
+    follow_connector(c, &same);
     for (struct str rest = queue->filters; inbox_effect_filter(&rest, &sub);) {
         struct dist_route route = route_of(&queue->ref, sub.filter, 0);
         if (inbox_filter_is_retired(&sub) || !stores_index_has_route(c->stores, &route)) {

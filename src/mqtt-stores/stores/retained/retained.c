@@ -93,8 +93,7 @@ static void put_send(struct put *put)
         retain_command_set(out, tenant, &empty_message, /*topic_max=*/0, /*byte_max=*/0);
     if (put->is_late && !put->is_forced)
         retain_command_replace(out, tenant, &m, put->byte_max);
-    else if (m.payload.n == 0 && needs_tombstone &&
-             stores_can(put->op.client, FORMAT_CAN_TOMBSTONES))
+    else if (m.payload.n == 0 && needs_tombstone)
         retain_command_clear(out, tenant, &m);
     else if (put->lacks_memory && !put->is_forced) /* a forced one has just cleared its topic */
         retain_command_set(out, tenant, &m, /*topic_max=*/1, put->byte_max);
@@ -125,7 +124,7 @@ static bool outdates_will(const struct put *put, const struct retain_message *m,
 
 /* Callback with the stored message or tombstone, whose time is later than ours. It stays if our
  * client has moved to another node, or if it outdates our will. Otherwise ours replaces it: another
- * client published at the same moment, or an older version used a clock that was ahead. A will that
+ * client published at the same moment, or an earlier release stored it with a clock that was ahead. A will that
  * is no longer due here replaces nothing, as another leader may have let its client in again. */
 static void on_existing_message(struct stores_op *op, enum outcome outcome,
                                 const struct kv_reply *kv)

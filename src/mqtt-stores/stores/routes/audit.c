@@ -183,13 +183,9 @@ static void on_rows(struct stores_op *op, enum outcome outcome, const struct kv_
 
 static void on_timer(void *arg, usec_t now)
 {
+    (void)now;
     struct stores_client *c = arg;
     struct stores_route_audit *audit = &c->route_audit;
-    if (!stores_can(c, FORMAT_CAN_ROUTE_AUDITS)) {
-        net_timer_set(c->net, &audit->timer, now + PASS_PAUSE_USEC);
-        return;
-    }
-
     struct page *page = stores_op_new(c, STORES_TABLE_DIST, sizeof *page, on_rows);
     audit->is_busy = true;
     page->op.is_query = true;

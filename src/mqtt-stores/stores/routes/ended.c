@@ -70,8 +70,7 @@ static void on_timer(void *arg, usec_t now)
 void stores_ended_add(struct stores_client *c, const struct inbox_effect *e)
 {
     /* Sessions end faster than their routes go.  The audit finds those that are left out here. */
-    if (c->ended.waiting_bytes > WAITING_BYTES_MAX && !inbox_is_group(e->client) &&
-        stores_can(c, FORMAT_CAN_ROUTE_AUDITS))
+    if (c->ended.waiting_bytes > WAITING_BYTES_MAX && !inbox_is_group(e->client))
         return;
 
     struct ended_session init = {.ref = {e->tenant, e->client, e->incarnation, 0},

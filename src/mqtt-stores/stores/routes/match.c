@@ -224,9 +224,7 @@ void stores_match(struct stores_client *c, struct str tenant, struct str topic,
 {
     struct match *match = match_new(c, tenant, cb, arg);
     match->delayed = delayed;
-    dist_query_match(&match->op.bytes, tenant, topic,
-                     stores_can(c, FORMAT_CAN_GROUP_QUEUES) ? DIST_MEMBERS_FOR_QUEUE
-                                                            : DIST_MEMBERS_ALL);
+    dist_query_match(&match->op.bytes, tenant, topic, DIST_MEMBERS_FOR_QUEUE);
     send_query(match);
 }
 

@@ -11,8 +11,7 @@ struct stores_route_purge {
     uint64_t incarnation_min, incarnation_max;
     uint64_t checked_count;
     bool is_done;
-    struct buf key;    /* of the next row */
-    uint64_t position; /* in the index of an older leader */
+    struct buf key; /* of the next row */
 };
 
 /* Continues until it is done, or has checked about count_max further routes. */

@@ -73,7 +73,7 @@ static void page_send(struct reroute *r)
                 continue;
             route.incarnation = r->hlc;
             r->pending_count++;
-            stores_dist_route_add(r->client, &route, /*member_max=*/0, on_added, r);
+            stores_dist_route_add(r->client, &route, on_added, r);
         }
     }
     r->page_end = r->list.n - codec_cursor_left(&c);

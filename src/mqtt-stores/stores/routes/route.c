@@ -198,9 +198,6 @@ static void on_command_reply(struct stores_op *op, enum outcome outcome,
         else
             route_end(request, OUTCOME_OK);
         break;
-    case DIST_E_FULL:
-        route_end(request, OUTCOME_E_LIMIT);
-        break;
     default:
         route_end(request, OUTCOME_E_INVALID);
         break;
@@ -217,7 +214,7 @@ static void removal_send(struct stores_op *op)
 
 /* Proposes the addition or removal of a route to its range. Copies the route. */
 static void route_send(struct stores_client *c, const struct dist_route *r, bool is_add,
-                       uint32_t member_max, stores_done *done, void *arg)
+                       stores_done *done, void *arg)
 {
     struct route_op init = {.route = *r};
     struct route_op *request = stores_op_init(
@@ -232,7 +229,7 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
         c->ended.addition_bytes += request_bytes(request);
         map_put(&c->route_additions, route_hash(request), request);
         dist_command_begin(&request->op.bytes);
-        dist_command_add(&request->op.bytes, r, member_max);
+        dist_command_add(&request->op.bytes, r);
         stores_op_send(&request->op);
         return;
     }
@@ -246,17 +243,16 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
         removal_send(&request->op);
 }
 
-void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, uint32_t member_max,
-                           stores_done *done, void *arg)
+void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, stores_done *done,
+                           void *arg)
 {
-    /* In format 4 the queue of the group counts the members, and only the connected ones. */
-    route_send(c, r, true, stores_can(c, FORMAT_CAN_MEMBER_LIMIT) ? 0 : member_max, done, arg);
+    route_send(c, r, true, done, arg);
 }
 
 void stores_dist_route_del(struct stores_client *c, const struct dist_route *r, stores_done *done,
                            void *arg)
 {
-    route_send(c, r, false, 0, done, arg);
+    route_send(c, r, false, done, arg);
 }
 
 enum dist_share stores_route_share(const struct codec_topic_filter *f)
@@ -327,7 +323,7 @@ void stores_route_add(struct stores_client *c, const struct stores_route *r, sto
 {
     char conn_id[16];
     struct dist_route route = route_of_live_sessions(c, r, conn_id);
-    stores_dist_route_add(c, &route, r->member_max, done, arg);
+    stores_dist_route_add(c, &route, done, arg);
 }
 
 void stores_route_del(struct stores_client *c, const struct stores_route *r, stores_done *done,

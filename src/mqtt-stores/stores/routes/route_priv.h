@@ -5,8 +5,8 @@
 #include "stores/stores.h"
 
 /* Adds or removes a route. An addition waits until the index of this node matches it. */
-void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, uint32_t member_max,
-                           stores_done *done, void *arg);
+void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, stores_done *done,
+                           void *arg);
 void stores_dist_route_del(struct stores_client *c, const struct dist_route *r, stores_done *done,
                            void *arg);
 

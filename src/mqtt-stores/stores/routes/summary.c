@@ -39,7 +39,7 @@ static void on_routes(void *arg, enum outcome outcome, struct dist_index *index)
     dist_index_free(index);
 }
 
-/* An older leader can only return all routes that match a topic. */
+/* A leader of 0.3.0 can only return all routes that match a topic. */
 static void read_routes(struct summary_op *request)
 {
     struct str filter = request->group.filter;

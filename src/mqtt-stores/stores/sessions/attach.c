@@ -149,7 +149,6 @@ static void report_result(struct attach *attach, enum outcome outcome,
                                      .floor = reply->floor,
                                      .sub_count = reply->sub_count,
                                      .groups = reply->groups,
-                                     .has_groups = reply->has_groups,
                                      .has_wills = reply->has_wills};
     struct stores_msg_phase *phases = NULL;
     struct stores_inbound_qos2 *received = NULL;
@@ -246,7 +245,7 @@ static void send_barrier(struct attach *attach)
 
 /* The inbox has seen a higher token. Tokens are times, so it is the token of a later claim, and
  * the attach fails. A token in the future is no claim: the time of the cluster was once wrong, or
- * it is from an older version. The attach is then repeated with a higher token. */
+ * an earlier release has stored it. The attach is then repeated with a higher token. */
 static void on_higher_token(struct attach *attach, uint64_t token)
 {
     struct stores_client *c = attach->op.client;
@@ -468,7 +467,6 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
                                    .expiry_sec = a->expiry_sec,
                                    .limit =
                                        is_limited ? (uint32_t)a->queue_len_max : INBOX_LIMIT_MAX,
-                                   .byte_max = a->queue_byte_max,
                                    .window = a->receive_max,
                                    .qos0_drop_oldest = a->is_drop_oldest,
                                    .owner = {conf->node, conf->epoch, c->loop},

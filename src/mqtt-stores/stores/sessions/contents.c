@@ -221,7 +221,7 @@ struct page_op {
     struct stores_session_info *session; /* views into replies */
     size_t count, cap;
     struct str bound; /* a range has unlisted sessions after this one; p NULL: none has */
-    bool is_more, is_ranked, is_by_size, is_partial;
+    bool is_more, is_ranked, is_by_size;
     stores_session_page_cb *cb;
     void *arg;
 };
@@ -269,8 +269,7 @@ static void page_end(struct page_op *page, enum outcome outcome)
     struct stores_session_page s = {.outcome = outcome,
                                     .session = page->session,
                                     .count = outcome == OUTCOME_OK ? page->count : 0,
-                                    .is_more = page->is_more,
-                                    .is_partial = page->is_partial};
+                                    .is_more = page->is_more};
     page->cb(page->arg, &s);
     for (size_t i = 0; i < page->reply_count; i++)
         buf_deinit(&page->reply[i]);
@@ -305,7 +304,6 @@ static void on_page_reply(struct stores_op *op, enum outcome outcome, const stru
     if (is_cut && (page->bound.p == NULL || str_cmp(client, page->bound) < 0))
         page->bound = client;
     page->is_more |= list.is_more;
-    page->is_partial |= page->is_ranked && !list.is_ranked && list.is_more;
     if (!is_valid || list.is_bad)
         page_end(page, OUTCOME_E_INVALID);
     else if (go_to_next_range(op, kv, &page->end_key))

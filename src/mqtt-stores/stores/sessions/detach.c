@@ -88,7 +88,7 @@ static void put_command(struct stores_op *op, const struct stores_session *s,
                                    .keep_will = !d->is_will_discarded,
                                    .sent = d->sent_seq,
                                    .reason = d->reason};
-    if (command.keep_will && stores_can(op->client, FORMAT_CAN_LATE_WILLS)) {
+    if (command.keep_will) {
         command.will_delay_sec_min = d->alive_at != 0 ? d->will_delay_sec_min : 0;
         command.alive_hlc = alive_hlc_of(op->client, d);
     }

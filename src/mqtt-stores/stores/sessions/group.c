@@ -60,19 +60,17 @@ void stores_group_join(struct stores_client *c, const struct stores_join *j, sto
     struct group_op *request = group_op_new(c, j->tenant, j->group, on_command_reply);
     request->joined = cb;
     request->arg = arg;
-    inbox_command_join(
-        &request->op.bytes,
-        &(struct inbox_join){.tenant = j->tenant,
-                             .group = j->group,
-                             .takes_due_first = stores_can(c, FORMAT_CAN_NAMED_ROLES),
-                             .owner = {conf->node, conf->epoch, c->loop},
-                             .id = j->member_id,
-                             .client_hash = hash_str(j->client, 0),
-                             .token = j->connected_at,
-                             .credit = j->credit,
-                             .role = (enum inbox_role)j->role,
-                             .member_max = j->member_max,
-                             .version = inbox_named_version(j->definition)});
+    inbox_command_join(&request->op.bytes,
+                       &(struct inbox_join){.tenant = j->tenant,
+                                            .group = j->group,
+                                            .owner = {conf->node, conf->epoch, c->loop},
+                                            .id = j->member_id,
+                                            .client_hash = hash_str(j->client, 0),
+                                            .token = j->connected_at,
+                                            .credit = j->credit,
+                                            .role = (enum inbox_role)j->role,
+                                            .member_max = j->member_max,
+                                            .version = inbox_named_version(j->definition)});
     stores_op_send(&request->op);
 }
 

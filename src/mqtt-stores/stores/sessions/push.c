@@ -142,7 +142,7 @@ static void add_session_routes(struct stores *s, unsigned loop, const struct inb
             continue;
 
         route.incarnation = e->hlc;
-        stores_dist_route_add(&s->client[loop], &route, /*member_max=*/0, NULL, NULL);
+        stores_dist_route_add(&s->client[loop], &route, NULL, NULL);
     }
 }
 

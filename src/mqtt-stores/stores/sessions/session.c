@@ -22,12 +22,10 @@ struct session_op {
     union {
         stores_done *done;
         stores_exchange_cb *exchange_cb;
-        stores_assigned_cb *assigned_cb;
         stores_purged_cb *purged_cb;
     };
     void *arg;
-    bool is_add; /* for subscriptions: subscribe, not unsubscribe */
-    uint32_t member_max;
+    bool is_add;                /* for subscriptions: subscribe, not unsubscribe */
     enum outcome inbox_outcome; /* for subscriptions: the outcome of the inbox */
     struct dist_route route;    /* for subscriptions: its texts are views into text */
     struct buf text;
@@ -150,8 +148,7 @@ static void finish_sub(struct session_op *request, enum outcome outcome,
     request->inbox_outcome = outcome;
     request->route.incarnation = r->hlc;
     if (request->is_add)
-        stores_dist_route_add(request->op.client, &request->route, request->member_max, route_done,
-                              request);
+        stores_dist_route_add(request->op.client, &request->route, route_done, request);
     else
         stores_dist_route_del(request->op.client, &request->route, route_done, request);
 }
@@ -164,7 +161,6 @@ static struct session_op *sub_op_new(struct stores_client *c, const struct store
     struct session_op *request = session_op_new(c, s->tenant, s->client, finish_sub);
     request->done = done;
     request->arg = arg;
-    request->member_max = sub->member_max;
     const struct codec_topic_filter *f = &sub->filter;
     buf_put_str(&request->text, f->filter);
     buf_put_str(&request->text, f->group);
@@ -203,15 +199,14 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
 {
     struct session_op *request = sub_op_new(c, s, sub, done, arg);
     struct inbox_ref ref = ref_of(s);
-    struct inbox_sub in = {
-        .filter = sub->filter.text, .options = sub->options, .sub_id = sub->sub_id};
-    if (stores_can(c, FORMAT_CAN_STORED_SPELLINGS))
-        in.spelling = sub->filter.spelling;
+    struct inbox_sub in = {.filter = sub->filter.text,
+                           .options = sub->options,
+                           .sub_id = sub->sub_id,
+                           .spelling = sub->filter.spelling};
     request->is_add = true;
     latest_sub_begin(request);
     inbox_command_sub(&request->op.bytes, &ref, &in, sub_max_of(s, sub));
-    if (stores_can(c, FORMAT_CAN_FILTER_BYTES))
-        inbox_command_sub_limit_bytes(&request->op.bytes, FILTER_BYTES_MAX);
+    inbox_command_sub_limit_bytes(&request->op.bytes, FILTER_BYTES_MAX);
     inbox_command_sub_replay(&request->op.bytes, sub->replay_position, sub->is_replay_only_if_new);
     stores_op_send(&request->op);
 }
@@ -268,7 +263,7 @@ void stores_hurry(struct stores_client *c, const struct stores_session *s)
 static void finish_receive(struct session_op *request, enum outcome outcome,
                            const struct inbox_reply *r)
 {
-    struct stores_exchange e = {outcome, r->exchange, r->floor, r->is_present};
+    struct stores_exchange e = {outcome, r->exchange, r->floor, r->assigned};
     stores_exchange_cb *cb = request->exchange_cb;
     void *arg = request->arg;
     session_op_free(request);
@@ -290,28 +285,9 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
     stores_op_send(&request->op);
 }
 
-static void finish_assign(struct session_op *request, enum outcome outcome,
-                          const struct inbox_reply *r)
+bool stores_exchange_has_member(struct str assigned, uint64_t group)
 {
-    stores_assigned_cb *cb = request->assigned_cb;
-    void *arg = request->arg;
-    session_op_free(request);
-    cb(arg, outcome, r->member);
-}
-
-/* Stores which member of a shared subscription gets a QoS 2 message, so that a repetition goes to
- * the same member. */
-void stores_assign(struct stores_client *c, const struct stores_session *s,
-                   const struct stores_assign *a, uint64_t cancel_group, stores_assigned_cb *cb,
-                   void *arg)
-{
-    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_assign);
-    struct inbox_assign assign = {ref_of(s), a->exchange, a->group, a->member, a->gone_member};
-    request->op.cancel_group = cancel_group;
-    request->assigned_cb = cb;
-    request->arg = arg;
-    inbox_command_assign(&request->op.bytes, &assign);
-    stores_op_send(&request->op);
+    return inbox_reply_has_member(assigned, group);
 }
 
 static void finish_release(struct session_op *request, enum outcome outcome,
@@ -351,7 +327,6 @@ void stores_will_done(struct stores_client *c, struct str tenant, struct str cli
 void stores_unbind_session(struct stores_client *c, const struct stores_session *s,
                            stores_done *done, void *arg)
 {
-    must(stores_can(c, FORMAT_CAN_BOUND_SESSIONS));
     struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
     struct inbox_ref ref = ref_of(s);
     request->done = done;
@@ -377,12 +352,10 @@ void stores_purge_queue(struct stores_client *c, struct str tenant, struct str c
     request->purged_cb = cb;
     request->arg = arg;
     request->op.is_at_most_once = true;
-    /* Every version answers an empty client identifier with INBOX_E_INVALID. */
-    inbox_command_purge(&request->op.bytes, tenant,
-                        stores_can(c, FORMAT_CAN_LONG_QUEUES) ? client : STR(""));
+    inbox_command_purge(&request->op.bytes, tenant, client);
+
     /* A connector would go on trying its copies of the messages. */
-    if (str_has_prefix(client, STR(INBOX_NAMED_PREFIX DEFINITION_CONNECTOR_QUEUE)) &&
-        stores_can(c, FORMAT_CAN_CONNECTOR_EDITS))
+    if (str_has_prefix(client, STR(INBOX_NAMED_PREFIX DEFINITION_CONNECTOR_QUEUE)))
         inbox_purge_put_restart(&request->op.bytes);
     stores_op_send(&request->op);
 }

@@ -91,15 +91,14 @@ static void announce(struct stores_disk_budget *b, struct cluster_view *view)
     buf_deinit(&value);
 }
 
-/* Older versions report only budget and use. */
 static bool report_decode(struct str value, struct stores_disk_report *out)
 {
     struct codec_cursor in = codec_cursor_of(value);
     out->max_bytes = codec_cursor_varint(&in);
     out->used_bytes = codec_cursor_varint(&in);
-    out->room = codec_cursor_left(&in) > 0 ? codec_cursor_varint(&in) : UINT64_MAX;
-    out->is_exhausted = codec_cursor_left(&in) > 0 && codec_cursor_varint(&in) != 0;
-    out->keeps_too_much = codec_cursor_left(&in) > 0 && codec_cursor_varint(&in) != 0;
+    out->room = codec_cursor_varint(&in);
+    out->is_exhausted = codec_cursor_varint(&in) != 0;
+    out->keeps_too_much = codec_cursor_varint(&in) != 0;
     return !in.bad;
 }
 
@@ -240,10 +239,9 @@ static uint64_t all_bytes_of(const void *machine)
     return inbox_machine_disk_bytes(machine) + inbox_machine_key_bytes(machine);
 }
 
-static uint64_t used_by(const struct stores_client *c, const void *machine)
+static uint64_t used_by(const void *machine)
 {
-    bool has_rule = stores_can(c, FORMAT_CAN_QUEUE_ROOM);
-    return all_bytes_of(machine) - (has_rule ? inbox_machine_kept_bytes(machine) : 0);
+    return all_bytes_of(machine) - inbox_machine_kept_bytes(machine);
 }
 
 /* Returns whether the sums have changed. */
@@ -251,7 +249,7 @@ static bool measure(struct stores_client *c)
 {
     uint64_t used = 0, all = 0;
     list_each_item (replica, &c->disk.replicas, const struct stores_replica, link) {
-        used += used_by(c, replica->machine);
+        used += used_by(replica->machine);
         all += all_bytes_of(replica->machine);
     }
     bool is_changed = atomic_exchange(&c->disk.kept_bytes, all - used) != all - used;
@@ -289,12 +287,12 @@ void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool 
     struct stores_client *c = &s->client[r->loop];
     const void *former = stores_replica_remove(&c->disk.replicas, r);
     if (former != NULL)
-        c->disk.loaded_bytes -= (int64_t)used_by(c, former);
+        c->disk.loaded_bytes -= (int64_t)used_by(former);
     if (!is_ready)
         return;
 
     stores_replica_add(&c->disk.replicas, r);
-    c->disk.loaded_bytes += (int64_t)used_by(c, r->machine);
+    c->disk.loaded_bytes += (int64_t)used_by(r->machine);
 }
 
 uint64_t stores_disk_budget_copy_room(void *arg, unsigned loop, const struct uuid *node)
@@ -313,8 +311,8 @@ uint64_t stores_disk_budget_copy_room(void *arg, unsigned loop, const struct uui
 
 bool stores_disk_budget_merges_copies(void *arg)
 {
-    const struct stores *s = arg;
-    return s->format >= format_needs[FORMAT_CAN_BROADCASTS].format;
+    (void)arg;
+    return true;
 }
 
 void stores_disk_budget_init(struct stores_client *c)

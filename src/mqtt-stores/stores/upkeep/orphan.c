@@ -144,9 +144,6 @@ static void put_last_sign_of_life(struct stores_client *c, const struct inbox_ow
                                   struct buf *command)
 {
     struct cluster_view **views = c->stores->conf.cluster_view;
-    if (!stores_can(c, FORMAT_CAN_LATE_WILLS))
-        return;
-
     usec_t heard_at = 0;
     if (views != NULL)
         heard_at = cluster_link_heard_at(cluster_view_link(views[c->loop]), &process->node,

@@ -203,8 +203,7 @@ static void restore_route_done(void *arg, enum outcome outcome)
         outcome != OUTCOME_OK && outcome != OUTCOME_E_INVALID && outcome != OUTCOME_E_LIMIT;
     if (is_retryable && !restore->is_abandoned &&
         net_loop_now(restore->client->net) < restore->deadline) {
-        stores_dist_route_add(restore->client, &request->route, /*member_max=*/0,
-                              restore_route_done, request);
+        stores_dist_route_add(restore->client, &request->route, restore_route_done, request);
         return;
     }
     mem_free(request);
@@ -232,8 +231,7 @@ static void restore_route(void *arg, struct str tenant, struct str client, uint6
                                      .sub_id = sub->sub_id};
     struct restored_route *request = STR_PACK(&init, DIST_ROUTE_TEXTS(init.route));
     restore->pending_count++;
-    stores_dist_route_add(restore->client, &request->route, /*member_max=*/0, restore_route_done,
-                          request);
+    stores_dist_route_add(restore->client, &request->route, restore_route_done, request);
 }
 
 static void row_put(void *arg, struct str key, struct str value)

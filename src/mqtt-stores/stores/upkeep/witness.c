@@ -59,14 +59,12 @@ static void retry_later(struct stores_client *c)
     net_timer_set(c->net, &c->witness.retry_timer, net_loop_now(c->net) + CONTACT_WITNESS_USEC);
 }
 
-/* An older node lacks this service. Its empty reply lists no member as alive, so it confirms every
- * death. */
 static void on_reply(void *arg, int outcome, struct str reply)
 {
     struct stores_client *c = arg;
     struct stores_witness *w = &c->witness;
     w->is_asking = false;
-    if (outcome != 0 && outcome != CLUSTER_LINK_E_NO_SERVICE) {
+    if (outcome != 0) {
         retry_later(c);
         return;
     }

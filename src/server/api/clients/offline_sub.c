@@ -84,8 +84,7 @@ static bool parse_sub(const struct offline_subscribe *op, struct str filter,
     uint64_t qos = codec_json_u64(codec_json_get(j, "qos")),
              id = codec_json_u64(codec_json_get(j, "subId"));
     *out = (struct stores_sub){.sub_id = (uint32_t)id,
-                               .sub_max = (uint32_t)s->max_topic_filters_per_inbox,
-                               .member_max = (uint32_t)s->max_shared_group_members};
+                               .sub_max = (uint32_t)s->max_topic_filters_per_inbox};
     out->options = (uint8_t)(qos | (codec_json_bool(codec_json_get(j, "noLocal")) ? 4 : 0) |
                              (codec_json_bool(codec_json_get(j, "retainAsPublished")) ? 8 : 0));
     char *room = arena_alloc(net_loop_arena(op->loop), filter.n + 1);
@@ -135,7 +134,6 @@ static void claim_done(void *arg, enum outcome outcome)
                               .expiry_sec = op->expiry_sec,
                               .receive_max = 1,
                               .queue_len_max = (uint64_t)s->session_inbox_size,
-                              .queue_byte_max = op->broker_tenant->limits.queue_bytes_max,
                               .is_drop_oldest = s->qos0_drop_oldest != 0,
                               .user = op->user.view};
     stores_attach(op->stores, &a, attach_done, op);

@@ -26,7 +26,6 @@ struct ranking {
     size_t count, cap;
     unsigned pending_parts;
     enum outcome outcome;
-    bool is_partial;
     struct stores_absent absent;
     struct buf unanswered; /* for api_put_incomplete */
 };
@@ -92,8 +91,6 @@ static void reply(struct ranking *r)
     buf_put_u8(&b, ']');
     if (r->absent.messages > 0)
         api_put_absent(&b, "absent", &r->absent);
-    if (r->is_partial)
-        api_put_bool(&b, "partial", true);
     api_put_incomplete(&b, &r->unanswered);
     buf_put_u8(&b, '}');
     api_reply_json(r->request, &b);
@@ -174,7 +171,6 @@ static void on_stored_page(void *arg, const struct stores_session_page *page)
 {
     struct ranking *r = arg;
     r->outcome = page->outcome;
-    r->is_partial |= page->is_partial;
     for (size_t i = 0; i < page->count && r->request->api; i++) {
         const struct stores_session_info *s = &page->session[i];
         uint64_t queued = s->queue_count + s->qos0_count;

@@ -55,7 +55,6 @@ struct call {
     stores_attached_cb *attached;
     stores_inserted_cb *inserted;
     stores_exchange_cb *exchange;
-    stores_assigned_cb *assigned;
     stores_session_info_cb *session_info;
     stores_retained_cb *retained;
     stores_fetched_cb *fetched;
@@ -138,8 +137,6 @@ static void call_complete(struct net_loop *here, struct net_message *message)
     if (call->exchange)
         call->exchange(call->arg, &(struct stores_exchange){
                                       .outcome = outcome, .exchange = ++call->stores->last_number});
-    if (call->assigned)
-        call->assigned(call->arg, outcome, STR(""));
     if (call->session_info)
         call->session_info(call->arg, outcome, &(struct stores_session_info){.detached_ms = 0});
     if (call->retained)
@@ -548,16 +545,6 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
     call_new(c, FAKE_STORES_RECEIVE, arg)->exchange = cb;
 }
 
-void stores_assign(struct stores_client *c, const struct stores_session *s,
-                   const struct stores_assign *a, uint64_t cancel_group, stores_assigned_cb *cb,
-                   void *arg)
-{
-    (void)s;
-    (void)a;
-    (void)cancel_group;
-    call_new(c, FAKE_STORES_ASSIGN, arg)->assigned = cb;
-}
-
 void stores_session_info_read(struct stores_client *c, struct str tenant, struct str client,
                               stores_session_info_cb *cb, void *arg)
 {
@@ -753,12 +740,6 @@ void stores_retain_match(struct stores_client *c, struct str tenant, struct str 
     (void)after;
     (void)count_max;
     call_new(c, FAKE_STORES_RETAIN_MATCH, arg)->retained = cb;
-}
-
-bool stores_has_just_switched(const struct stores_client *c)
-{
-    (void)c;
-    return false;
 }
 
 struct stores_fetch *stores_fetch_few(struct stores_client *c, const struct stores_session *s,

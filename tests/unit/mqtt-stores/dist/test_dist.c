@@ -1,6 +1,7 @@
 /* The state machine of routes: its rows match the index, replay, reload, bounds, collection of
  * routes.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "codec/record.h"
 #include "dist/dist.h"
 #include "dist/owner.h"
 #include "support/checks.h"
@@ -26,11 +27,28 @@ static void fixture_close(struct fixture *w)
     index_close(&w->index);
 }
 
+/* Formats 1 to 3 sent a limit for the members of a group. */
+static void limited_add_put(struct buf *out, const struct dist_route *r, uint32_t member_max)
+{
+    enum { TAG_MEMBER_MAX = 13 };
+    struct buf add = {0};
+    dist_command_add(&add, r);
+    struct codec_cursor c = codec_cursor_of(buf_str(&add));
+    struct codec_field route;
+    ck_assert(codec_record_next(&c, &route));
+
+    size_t opened = codec_record_open(out, route.tag);
+    buf_put_str(out, route.bytes);
+    codec_record_u64(out, TAG_MEMBER_MAX, member_max);
+    codec_record_close(out, opened);
+    buf_deinit(&add);
+}
+
 static uint8_t add_route(struct fixture *w, const struct dist_route *r, uint32_t member_max)
 {
     struct buf b = {0};
     dist_command_begin(&b);
-    dist_command_add(&b, r, member_max);
+    limited_add_put(&b, r, member_max);
     struct str reply = replica_apply(&w->r, 1, buf_str(&b), true);
     buf_deinit(&b);
     ck_assert_uint_eq(reply.n, 1);
@@ -59,7 +77,7 @@ START_TEST(route_commands)
     ck_assert_uint_eq(bad.n + w.r.out.row_count, 0);
 
     struct buf q = {0}, reply = {0};
-    dist_query_match(&q, STR("t"), STR("a/b"), DIST_MEMBERS_ALL);
+    dist_query_match(&q, STR("t"), STR("a/b"), DIST_MEMBERS_FOR_QUEUE);
     ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&q), &reply), 0);
     struct dist_reply_cursor c = {.rest = buf_str(&reply)};
     struct dist_route got;
@@ -168,16 +186,6 @@ START_TEST(routes_of_dead_nodes_are_collected)
     ck_assert_uint_eq(collected, 500);
     ck_assert_uint_gt(rounds, 2);
     ck_assert_uint_eq(w.r.row_count, 500);
-    struct dist_route kept = route_inbox("t", "a/#", "client", 7);
-    ck_assert_uint_eq(add_route(&w, &kept, 0), 0);
-    struct str command;
-    q.n = reply.n = 0;
-    dist_query_collect(&q, &(struct uuid){{0}}, 0, 0, 100); /* all persistent sessions */
-    ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&q), &reply), 0);
-    ck_assert(dist_reply_collect(buf_str(&reply), &at, &command));
-    replica_apply(&w.r, 2, command, true);
-    ck_assert_uint_eq(w.r.out.effect_count, 0);
-    ck_assert_uint_eq(w.r.row_count, 500);
     buf_deinit(&q);
     buf_deinit(&reply);
     fixture_close(&w);
@@ -218,7 +226,7 @@ static void random_command(struct rng *r, struct buf *out)
     for (uint64_t n = rng_between(r, 1, 4); n > 0; n--) {
         struct dist_route d = random_route(r, &text);
         if (rng_below(r, 10) < 6)
-            dist_command_add(out, &d, 3);
+            limited_add_put(out, &d, 3);
         else
             dist_command_del(out, &d);
     }

@@ -43,7 +43,7 @@ static inline uint8_t publish(struct fixture *w, const char *group, unsigned job
 {
     char text[16];
     inbox_command_insert(&w->command);
-    message_put(&w->command, &(struct inbox_message){.tenant = STR("t"), .is_long = true},
+    message_put(&w->command, &(struct inbox_message){.tenant = STR("t")},
                 str_view(text, (size_t)snprintf(text, sizeof text, "%u.", job)));
     inbox_command_insert_receiver(&w->command,
                                   &(struct inbox_receiver){.client = str_of(group),

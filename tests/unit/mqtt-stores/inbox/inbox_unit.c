@@ -47,6 +47,7 @@ struct inbox_attach attach_of(const char *client, uint8_t node)
 
 struct inbox_ref attach(struct fixture *w, const struct inbox_attach *a)
 {
+    w->count_max = a->limit;
     inbox_command_attach(&w->command, a);
     ck_assert_uint_eq(apply(w), INBOX_OK);
     return (struct inbox_ref){a->tenant, a->client, w->reply.incarnation, w->reply.attach_seq};
@@ -82,7 +83,10 @@ uint8_t insert_with(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
 {
     static const uint32_t ids[] = {7, 70000};
     inbox_command_insert(&w->command);
-    message_put(&w->command, m, bytes);
+    if (w->old_format != 0)
+        old_message_put(&w->command, (struct old_insert){.format = w->old_format}, m, bytes);
+    else
+        message_put(&w->command, m, bytes);
     inbox_command_insert_receiver(
         &w->command, &(struct inbox_receiver){ref->client, ref->incarnation, qos, 8, 2, ids});
     ck_assert_uint_eq(apply(w), INBOX_OK);
@@ -94,8 +98,10 @@ uint8_t insert(struct fixture *w, const struct inbox_ref *ref, uint8_t qos, cons
                uint64_t publisher, uint64_t exchange)
 {
     return insert_with(w, ref, qos,
-                       &(struct inbox_message){
-                           .tenant = ref->tenant, .publisher = publisher, .exchange = exchange},
+                       &(struct inbox_message){.tenant = ref->tenant,
+                                               .publisher = publisher,
+                                               .exchange = exchange,
+                                               .limits.count_max = w->count_max},
                        str_of(message));
 }
 
@@ -107,14 +113,6 @@ uint8_t insert_with_floor(struct fixture *w, const struct inbox_ref *ref, uint64
         &(struct inbox_message){
             .tenant = ref->tenant, .publisher = publisher, .exchange = exchange, .floor = floor},
         STR("m"));
-}
-
-uint8_t insert_if_connected(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
-                            const char *message)
-{
-    return insert_with(w, ref, qos,
-                       &(struct inbox_message){.tenant = ref->tenant, .is_for_connected = true},
-                       str_of(message));
 }
 
 unsigned count_effects(struct fixture *w, enum inbox_effect_kind kind, struct inbox_effect *out)

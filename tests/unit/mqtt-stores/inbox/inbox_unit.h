@@ -2,12 +2,14 @@
 #pragma once
 
 #include "inbox/inbox.h"
+#include "lib/inbox.h"
 #include "unit/replica.h"
 
 Suite *inbox_suite(void);
 Suite *inbox_life_suite(void);
 Suite *inbox_backlog_suite(void);
 Suite *inbox_old_rows_suite(void);
+Suite *inbox_old_commands_suite(void);
 Suite *inbox_replay_suite(void);
 Suite *inbox_group_suite(void);
 Suite *inbox_named_suite(void);
@@ -22,6 +24,8 @@ struct fixture {
     uint64_t ms;
     uint64_t queue_incarnation; /* of the named queue */
     unsigned role;              /* of new members: enum inbox_role */
+    unsigned old_format;        /* of the inserts of insert_with; 0: the current one */
+    uint64_t count_max; /* for `insert`: the limit of the last attach, which format 1 uses */
     struct buf command, query, answer;
     struct inbox_reply reply;
 };
@@ -47,9 +51,6 @@ uint8_t insert_with_floor(struct fixture *w, const struct inbox_ref *ref, uint64
                           uint64_t exchange, uint64_t floor);
 uint8_t insert_with(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
                     const struct inbox_message *m, struct str bytes);
-/* Only if the session has a connected client. */
-uint8_t insert_if_connected(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
-                            const char *message);
 /* Advances the clock, then applies the commands of tick until there are none. Returns the number
  * of wills that were due. */
 unsigned advance_time(struct fixture *w, uint64_t ms);

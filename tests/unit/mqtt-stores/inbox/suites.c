@@ -24,6 +24,8 @@ Suite *unit_suites(int i)
         return inbox_expiry_suite();
     case 9:
         return inbox_broadcast_suite();
+    case 10:
+        return inbox_old_commands_suite();
     default:
         return NULL;
     }

@@ -8,7 +8,7 @@
 static uint8_t insert_limited(struct fixture *w, const struct inbox_ref *ref,
                               struct inbox_limits limits, struct str bytes)
 {
-    struct inbox_message m = {.tenant = ref->tenant, .is_long = true, .limits = limits};
+    struct inbox_message m = {.tenant = ref->tenant, .limits = limits};
     return insert_with(w, ref, 1, &m, bytes);
 }
 
@@ -21,11 +21,8 @@ static void insert_many(struct fixture *w, const struct inbox_ref *ref, unsigned
 static uint8_t insert_exchange(struct fixture *w, const struct inbox_ref *ref, uint64_t publisher,
                                uint64_t exchange, uint64_t floor)
 {
-    struct inbox_message m = {.tenant = ref->tenant,
-                              .publisher = publisher,
-                              .exchange = exchange,
-                              .floor = floor,
-                              .is_long = true};
+    struct inbox_message m = {
+        .tenant = ref->tenant, .publisher = publisher, .exchange = exchange, .floor = floor};
     return insert_with(w, ref, 2, &m, STR(TEXT));
 }
 
@@ -104,8 +101,10 @@ START_TEST(queue_of_format_2_continues_in_format_3)
     struct fixture w;
     fixture_open(&w);
     struct inbox_ref ref = attach_client(&w, "c");
+    w.old_format = 2;
     while (insert(&w, &ref, 2, "old", 0, 0) == INBOX_OK)
         continue;
+    w.old_format = 0;
     insert_many(&w, &ref, 2);
     commit(&w, &ref, 8, 10, INBOX_PHASE_RECEIVED);
     commit(&w, &ref, 8, 11, INBOX_PHASE_RECEIVED);
@@ -125,9 +124,11 @@ START_TEST(long_queue_of_format_2_is_read_first)
     struct inbox_attach a = attach_of("c", 1);
     a.limit = 300;
     fixture_open(&w);
+    w.old_format = 2;
     struct inbox_ref ref = attach(&w, &a);
     while (insert(&w, &ref, 1, "old", 0, 0) == INBOX_OK)
         continue;
+    w.old_format = 0;
     insert_many(&w, &ref, 1);
     ck_str(read_backlog(&w, &ref, false, 299), STR("299:old|300:old"));
     ck_str(read_backlog(&w, &ref, false, 301), STR("301:01234567"));
@@ -306,7 +307,7 @@ START_TEST(many_queues_are_deleted_by_small_commands)
     for (enum bulk_deletion how = 0; how < BULK_DELETION_COUNT; how++) {
         struct fixture w;
         fixture_open(&w);
-        struct inbox_message m = {.tenant = STR("t"), .is_long = true};
+        struct inbox_message m = {.tenant = STR("t")};
         m.lifetime_ms = how == BY_MESSAGE_EXPIRY ? 20000 : 0;
         for (unsigned i = 0; i < SESSION_COUNT; i++) {
             client[0] = (char)('a' + i);
@@ -433,8 +434,9 @@ START_TEST(fetch_counts_the_bytes_of_shared_messages)
     struct inbox_ref refs[] = {away_client(&w, "a"), away_client(&w, "b")};
     for (int i = 0; i < 3; i++) {
         inbox_command_insert(&w.command);
-        message_put(&w.command, &(struct inbox_message){.tenant = STR("t"), .is_long = true},
-                    str_view(memset(bytes, 'x', sizeof bytes), sizeof bytes));
+        old_message_put(&w.command, (struct old_insert){.format = 5},
+                        &(struct inbox_message){.tenant = STR("t")},
+                        str_view(memset(bytes, 'x', sizeof bytes), sizeof bytes));
         for (size_t k = 0; k < countof(refs); k++)
             inbox_command_insert_receiver(
                 &w.command, &(struct inbox_receiver){refs[k].client, refs[k].incarnation, 1, 8, 2,

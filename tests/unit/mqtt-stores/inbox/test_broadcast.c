@@ -58,8 +58,7 @@ static void fleet_open(struct fleet *f)
 
 static struct inbox_message payload_message(uint64_t origin, uint64_t number)
 {
-    return (struct inbox_message){
-        .tenant = STR("t"), .is_long = true, .is_compact = true, .payload = {origin, number}};
+    return (struct inbox_message){.tenant = STR("t"), .payload = {origin, number}};
 }
 
 /* The message begins with its id. Returns the result of the last receiver. */
@@ -68,7 +67,11 @@ static uint8_t send_to(struct fleet *f, unsigned devices, uint8_t qos, struct in
     static char bytes[SIZE];
     memcpy(bytes, &m.payload, sizeof m.payload);
     inbox_command_insert(&f->w.command);
-    message_put(&f->w.command, &m, str_view(bytes, m.omitted_size > 0 ? 0 : f->size));
+    if (f->w.old_format != 0)
+        old_message_put(&f->w.command, (struct old_insert){.format = f->w.old_format}, &m,
+                        str_view(bytes, f->size));
+    else
+        message_put(&f->w.command, &m, str_view(bytes, m.omitted_size > 0 ? 0 : f->size));
     for (size_t i = 0; i < DEVICES; i++)
         if (devices >> i & 1)
             inbox_command_insert_receiver(
@@ -351,8 +354,8 @@ START_TEST(merged_range_keeps_one_copy)
 {
     struct fleet f;
     struct inbox_message m = payload_message((uint64_t)_i, 0);
-    m.is_compact = _i; /* otherwise a shared message of format 5 */
     fleet_open(&f);
+    f.w.old_format = _i == 0 ? 5 : 0; /* a shared message, or a payload */
     send_to(&f, ALL, 1, m);
     split_and_merge(&f, 128);
     ck_assert_uint_eq(common_rows(&f.w.r), 2);
@@ -393,7 +396,7 @@ static void send_random(struct fleet *f, struct rng *r, uint64_t next[4], bool m
     struct inbox_message m =
         payload_message(origin, is_repeated ? next[origin] - 1 - rng_below(r, 4) : next[origin]++);
     f->size = 16 + m.payload.number * 37 % 200;
-    m.is_compact = origin != 0 || rng_below(r, 4) != 0;
+    f->w.old_format = origin == 0 && rng_below(r, 4) == 0 ? 5 : 0;
     m.is_broadcast = rng_below(r, 2);
     if (!may_rest && (origin == 3 || rng_below(r, 10) == 0))
         m.lifetime_ms = 1 + rng_below(r, 30000);

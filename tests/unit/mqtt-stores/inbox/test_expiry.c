@@ -101,10 +101,12 @@ static void add(struct queue *q, unsigned count, uint64_t lifetime_ms, size_t si
                                    .qos = q->kind != QOS0,
                                    .options = (uint8_t)(q->last_job % 3)};
         inbox_command_insert(&q->w.command);
-        message_put(&q->w.command,
-                    &(struct inbox_message){
-                        .tenant = STR("t"), .is_long = true, .lifetime_ms = lifetime_ms},
-                    str_view(text, size));
+        struct inbox_message m = {.tenant = STR("t"), .lifetime_ms = lifetime_ms};
+        if (q->w.old_format != 0)
+            old_message_put(&q->w.command, (struct old_insert){.format = q->w.old_format}, &m,
+                            str_view(text, size));
+        else
+            message_put(&q->w.command, &m, str_view(text, size));
         inbox_command_insert_receiver(&q->w.command, &r);
         r.client = STR("absent");
         inbox_command_insert_receiver(&q->w.command, &r);
@@ -244,6 +246,8 @@ END_TEST
 
 /* --- random operations */
 
+#define LIFETIME_MS_MAX 200000
+
 /* Sends some messages, of which the client acknowledges the first ones. */
 static void consume_session(struct queue *q, size_t acked, size_t sent)
 {
@@ -321,9 +325,12 @@ static void compare_with_model(struct queue *q)
     ck_assert(count > 0 || inbox_queue_bytes(session_of(q)) == 0);
     for (size_t i = 0; i < count; i++)
         is_queued[job_of(q, row[i].head.seq)] = true;
+
+    bool is_rounded_up = q->kind == QOS0 && q->w.old_format == 0;
+    uint64_t late_ms = LATER_MS + (is_rounded_up ? LIFETIME_MS_MAX / 4 : 0);
     for (unsigned job = 1; job <= q->last_job; job++) {
         uint64_t end = q->is_sent[job] || q->expires_ms[job] == 0 ? UINT32_MAX : q->expires_ms[job];
-        if (is_queued[job] ? q->is_finished[job] || q->w.ms > end + LATER_MS
+        if (is_queued[job] ? q->is_finished[job] || q->w.ms > end + late_ms
                            : !q->is_finished[job] && q->w.ms < end)
             ck_abort_msg("job %u is %s", job, is_queued[job] ? "still queued" : "lost");
     }
@@ -331,11 +338,12 @@ static void compare_with_model(struct queue *q)
 
 START_TEST(random_operations_remove_only_expired_messages_that_were_not_sent)
 {
-    static const uint64_t lifetimes[] = {0, SHORT_MS, SHORT_MS, 30000, 200000};
+    static const uint64_t lifetimes[] = {0, SHORT_MS, SHORT_MS, 30000, LIFETIME_MS_MAX};
     struct queue q;
     struct rng rng;
     rng_init(&rng, (uint64_t)_i);
     queue_open(&q, _i % KIND_COUNT);
+    q.w.old_format = _i / KIND_COUNT / 2 % 2 == 0 ? 0 : 4;
     bool is_uniform = _i / KIND_COUNT % 2 == 0; /* then the estimated sizes are exact */
     add(&q, 1, SHORT_MS, 10);
     while (_i >= 8 * KIND_COUNT && q.last_job < JOBS_MAX / 2) /* enough segments for packs */

@@ -8,7 +8,7 @@
 
 #define CLIENTS 24
 #define PUBLISHERS 3
-#define LONG_FROM 150 /* the first message in format 3 */
+#define LONG_FROM 150 /* the last message before format 3 */
 
 /* The model of one session. */
 struct session_model {
@@ -42,7 +42,6 @@ static void put_attach(struct rng *r, struct buf *out, const struct session_mode
     a.clean_start = rng_below(r, 6) == 0;
     a.expiry_sec = rng_below(r, 3) == 0 ? 0 : (uint32_t)rng_below(r, 100);
     a.limit = (uint32_t)rng_between(r, 1, 20);
-    a.byte_max = rng_below(r, 3) == 0 ? 2000 : 0;
     a.window = (uint32_t)rng_between(r, 1, 10);
     a.qos0_drop_oldest = rng_below(r, 2);
     if (rng_below(r, 2) == 0) {
@@ -50,6 +49,7 @@ static void put_attach(struct rng *r, struct buf *out, const struct session_mode
         a.will_delay_sec = (uint32_t)rng_below(r, 20);
     }
     inbox_command_attach(out, &a);
+    old_attach_put_byte_max(out, rng_below(r, 3) == 0 ? 2000 : 0);
 }
 
 static void put_insert(struct rng *r, struct buf *out, struct model *m)
@@ -65,14 +65,21 @@ static void put_insert(struct rng *r, struct buf *out, struct model *m)
                                     .publisher = rng_below(r, 2) ? 100 + p : 0,
                                     .exchange = m->exchange[p],
                                     .floor = m->exchange[p] > 3 ? m->exchange[p] - 3 : 0,
-                                    /* The format changes, and not all senders know at once. */
-                                    .is_long = m->text > LONG_FROM && rng_below(r, 8) > 0,
                                     .limits = {.count_max = 20,
                                                .byte_max = rng_below(r, 3) == 0 ? 4000 : 0,
                                                .disk_max = rng_below(r, 3) == 0 ? 30000 : 0,
                                                .disk_free = 30000,
                                                .share = {.is_enforced = m->text % 2 == 0}}};
-        message_put(out, &msg, str_view(text, rng_below(r, 2) ? sizeof text : 10));
+        struct str bytes = str_view(text, rng_below(r, 2) ? sizeof text : 10);
+
+        /* The format changes, and not all senders know at once. */
+        if (m->text <= LONG_FROM || rng_below(r, 8) == 0)
+            old_message_put(out, (struct old_insert){.format = 1}, &msg, bytes);
+        else if (rng_below(r, 2) == 0)
+            old_message_put(out, (struct old_insert){.format = 3}, &msg, bytes);
+        else
+            message_put(out, &msg, bytes);
+
         for (size_t i = 0; i < CLIENTS; i++) {
             if (rng_below(r, 4) == 0)
                 continue;
@@ -137,9 +144,9 @@ static void put_random(struct rng *r, struct buf *out, struct model *m, struct f
             (void)w->r.ops->tick(w->r.m, hlc_of_ms(w->ms), out);
         break;
     case 10:
-        inbox_command_assign(out, &(struct inbox_assign){
-                                      ref, rng_between(r, 1, 20), rng_below(r, 3), str_of(c->name),
-                                      rng_below(r, 2) ? STR("") : str_of(c->name)});
+        old_assign_put(out, &(struct old_assign){ref, rng_between(r, 1, 20), rng_below(r, 3),
+                                                 str_of(c->name),
+                                                 rng_below(r, 2) ? STR("") : str_of(c->name)});
         break;
     default:
         put_insert(r, out, m);

@@ -142,11 +142,11 @@ START_TEST(kept_messages_make_room)
     struct member m = reader(&w, STR("1"), 1, 9);
     for (unsigned job = 0; job < 4; job++)
         ck_assert_uint_eq(publish(&w, QUEUE, FIRST_JOB + job, 0, 1),
-                          job < 3 ? INBOX_OK : INBOX_E_REFUSED);
+                          job < 3 ? INBOX_E_CROWDED : INBOX_E_REFUSED);
     fetch(&w, &m);
     judge(&w, &m, 2, 0, 9);
     ck_assert_uint_eq(state_of(&w).named.kept_count, 2);
-    ck_assert_uint_eq(publish(&w, QUEUE, FIRST_JOB + 3, 0, 1), INBOX_OK);
+    ck_assert_uint_eq(publish(&w, QUEUE, FIRST_JOB + 3, 0, 1), INBOX_E_CROWDED);
     ck_assert_uint_eq(state_of(&w).named.kept_count, 0);
     ck_str(fetch(&w, &m), STR("10002.10003."));
     fixture_close(&w);
@@ -205,10 +205,8 @@ static struct str_owned filter_set(struct fixture *w, const char *old, const cha
     struct buf list = {0};
     struct inbox_effect e;
     inbox_filter_put(&list, str_of(filter));
-    struct inbox_declaration d = {.definition = str_of(filter),
-                                  .replaced = str_of(old),
-                                  .filters = buf_str(&list),
-                                  .retires_filters = true};
+    struct inbox_declaration d = {
+        .definition = str_of(filter), .replaced = str_of(old), .filters = buf_str(&list)};
     ck_assert_uint_eq(declare(w, d), INBOX_OK);
     ck_assert_uint_eq(count_effects(w, INBOX_EFFECT_GONE, &e), 0);
     buf_deinit(&list);

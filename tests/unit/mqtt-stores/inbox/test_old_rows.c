@@ -131,7 +131,7 @@ START_TEST(old_queue_is_complete_and_grows_beyond_its_limit)
     struct inbox_ref ref = {STR("default"), STR("a"), session_of(&w, "a")->incarnation, 0};
     ck_assert_uint_eq(session_of(&w, "a")->sub_count, 2);
     ck_assert_uint_eq(session_of(&w, "a")->expiry_sec, 3600);
-    struct inbox_message m = {.tenant = ref.tenant, .is_long = true};
+    struct inbox_message m = {.tenant = ref.tenant};
     for (unsigned i = 0; i < 1100; i++)
         ck_assert_uint_eq(insert_with(&w, &ref, 1, &m, STR("new")), INBOX_OK);
     replica_reload(&w.r);

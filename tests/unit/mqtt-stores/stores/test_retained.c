@@ -2,7 +2,6 @@
 #include "base/budget.h"
 #include <unistd.h>
 
-#include "cluster/cluster_priv.h"
 #include "directory/directory_priv.h"
 #include "unit/mqtt-stores/stores/node.h"
 
@@ -142,36 +141,6 @@ START_TEST(last_write_may_be_a_clear)
     CALL_AND_WAIT(
         a, stores_retain_match(client[1], TENANT, STR("r/1"), STR(""), 10, on_retained_page, &a));
     ck_assert_uint_eq(a.count, 0);
-}
-END_TEST
-
-/* Clears a topic in a cluster whose other member has this protocol version. */
-static bool leaves_tombstone(bool is_joined, uint16_t version, enum gossip_state state)
-{
-    struct answer a;
-    struct gossip_member other = {.uuid = {{2}}, .state = state, .version_max = version};
-    struct shared_member *m = cluster_shared_member_new(&other, NULL);
-    static struct shared_list no_rows; /* the timer of the disk budget reads them */
-    struct cluster_view view = {.members = cluster_shared_list_new((void *[]){m}, 1, false),
-                                .rows = &no_rows,
-                                .is_joined = is_joined};
-    struct cluster_view *views[2] = {&view, &view};
-    (void)cluster_shared_member_unref(m);
-    ck_assert_int_eq(retain_by(STR("a"), STR("first"), 0, false), OUTCOME_OK);
-    stores->conf.cluster_view = views;
-    ck_assert_int_eq(retain_by(STR("a"), STR(""), 0, false), OUTCOME_OK);
-    stores->conf.cluster_view = NULL;
-    (void)cluster_shared_list_unref(view.members);
-    CALL_AND_WAIT(a, stores_retain_last_write(client[1], TENANT, STR("r/1"), on_retained_page, &a));
-    return a.count == 1;
-}
-
-START_TEST(clear_leaves_no_tombstone_while_an_old_version_is_a_member)
-{
-    ck_assert(leaves_tombstone(true, 3, GOSSIP_ST_ALIVE));
-    ck_assert(!leaves_tombstone(true, 2, GOSSIP_ST_ALIVE));
-    ck_assert(!leaves_tombstone(true, 2, GOSSIP_ST_DEAD));
-    ck_assert(!leaves_tombstone(false, 3, GOSSIP_ST_ALIVE));
 }
 END_TEST
 
@@ -356,7 +325,6 @@ TCase *test_case_retained(void)
     tcase_add_test(t, very_old_message_replaces_but_creates_nothing);
     tcase_add_test(t, page_of_large_messages_counts_for_its_tenant);
     tcase_add_test(t, last_write_may_be_a_clear);
-    tcase_add_test(t, clear_leaves_no_tombstone_while_an_old_version_is_a_member);
     tcase_add_test(t, late_message_of_an_isolated_node_replaces_no_later_one);
     tcase_add_test(t, late_message_does_not_undo_a_clear);
     tcase_add_test(t, message_from_before_a_stop_replaces_but_creates_nothing);

@@ -61,12 +61,6 @@ START_TEST(session_keeps_its_messages)
                          &(struct stores_detach){.expiry_sec = 100, .is_will_discarded = true},
                          answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    struct codec_msg m = {.topic = STR("a/b"), .payload = STR("passed by"), .qos = 1};
-    struct stores_receiver r = {.client = CLIENT_ID, .incarnation = s.incarnation, .qos = 1};
-    struct stores_origin connected_only = {.is_for_connected = true};
-    CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &connected_only, &r, 1, on_inserted, &a));
-    ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    ck_assert_uint_eq(a.inserted.away, 1);
     insert(&s, STR("away"), &a);
     ck_assert_uint_eq(a.inserted.stored, 1);
     ck_assert_uint_eq(observed.deliveries, 1);

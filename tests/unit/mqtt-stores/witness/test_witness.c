@@ -166,11 +166,11 @@ START_TEST(next_node_is_asked_after_a_timeout)
 }
 END_TEST
 
-START_TEST(older_version_does_not_object)
+START_TEST(refusal_confirms_nothing)
 {
     ck_assert(!is_confirmed());
     end_call(CLUSTER_LINK_E_NO_SERVICE, STR(""));
-    ck_assert(is_confirmed());
+    ck_assert(!is_confirmed());
 }
 END_TEST
 
@@ -203,7 +203,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, later_process_confirms_the_death);
     tcase_add_test(t, confirmation_expires);
     tcase_add_test(t, next_node_is_asked_after_a_timeout);
-    tcase_add_test(t, older_version_does_not_object);
+    tcase_add_test(t, refusal_confirms_nothing);
     tcase_add_test(t, truncated_answer_is_read_to_its_end);
     tcase_add_test(t, last_node_needs_no_witness);
     suite_add_tcase(s, t);
