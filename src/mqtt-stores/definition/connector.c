@@ -92,11 +92,6 @@ bool definition_connector_has_later_key(const struct codec_json *j)
     for (size_t i = 0; i < countof(key); i++)
         if (codec_json_get(j, key[i]))
             return true;
-    return definition_connector_has_format_6_key(j);
-}
-
-bool definition_connector_has_format_6_key(const struct codec_json *j)
-{
     return codec_json_get(j, "onConflict") || codec_json_get(j, "maxRetryAfter") ||
            (codec_json_get(j, "maxRate") && table_of(j).kind == HTTP);
 }
@@ -332,12 +327,9 @@ uint64_t definition_connector_revision(const struct definition_connector *c)
     return (hash >> 11 | 1) + definition_connector_has_later_key(c->json); /* exact in JSON */
 }
 
-void definition_connector_queue_put(const struct definition_connector *c, bool has_revision,
-                                    struct buf *out)
+void definition_connector_queue_put(const struct definition_connector *c, struct buf *out)
 {
-    buf_put_u8(out, '{');
-    if (has_revision)
-        buf_printf(out, "\"revision\":%llu,", (unsigned long long)definition_connector_revision(c));
+    buf_printf(out, "{\"revision\":%llu,", (unsigned long long)definition_connector_revision(c));
     buf_put_str(out, STR("\"singleReader\":true,\"user\":"));
     codec_json_put(out, c->local_user.n ? c->local_user : STR(""));
     buf_put_str(out, STR(",\"filter\":"));
@@ -390,7 +382,7 @@ static bool queue_check(struct str name, const struct definition_connector *c, c
     struct buf text = {0}, queue = {0}, queue_name = {0};
     struct definition_rules rules;
     buf_printf(&queue_name, DEFINITION_CONNECTOR_QUEUE "%.*s", STR_ARG(name));
-    definition_connector_queue_put(c, /*has_revision=*/true, &text);
+    definition_connector_queue_put(c, &text);
     struct codec_json *patch = parse(buf_str(&text));
     text.n = 0;
     definition_dead_topic_put(&text, c->dead_letter_topic, buf_str(&queue_name));
@@ -496,7 +488,7 @@ bool definition_connector_queue_merge(const struct definition_connector *c, stru
 {
     char ignored[CODEC_JSON_ERROR_MAX];
     struct buf text = {0};
-    definition_connector_queue_put(c, /*has_revision=*/true, &text);
+    definition_connector_queue_put(c, &text);
     struct codec_json *patch = codec_json_parse(buf_str(&text), ignored);
     bool is_valid = definition_queue_merge(name, old, patch, out, out_error);
     codec_json_free(patch);

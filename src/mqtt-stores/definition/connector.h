@@ -62,9 +62,6 @@ bool definition_connector_is_single(const struct definition_connector *c);
 /* Tells whether a definition or patch has a key that came after data format 4. Revisions depend on it. */
 bool definition_connector_has_later_key(const struct codec_json *j);
 
-/* Tells whether a definition has a key that the programs of data format 5 do not know. */
-bool definition_connector_has_format_6_key(const struct codec_json *j);
-
 /* The i-th value of the key url; empty after the last. */
 struct str definition_connector_url(const struct definition_connector *c, size_t i);
 /* Checks such a value, or a line of urlFile. Returns NULL, or what is wrong. */
@@ -77,10 +74,9 @@ static inline bool definition_revision_has_later_key(uint64_t revision)
     return revision % 2 == 0;
 }
 
-/* Appends the keys of its queue that follow from the connector, for definition_queue_merge. With the
- * revision, each edit of the connector changes the queue, and so ends the turn of its reader. */
-void definition_connector_queue_put(const struct definition_connector *c, bool has_revision,
-                                    struct buf *out);
+/* Appends the keys of its queue that follow from the connector, for definition_queue_merge. They include the
+ * revision, so each edit of the connector changes the queue, and so ends the turn of its reader. */
+void definition_connector_queue_put(const struct definition_connector *c, struct buf *out);
 /* definition_queue_merge with all these keys. */
 must_use bool definition_connector_queue_merge(const struct definition_connector *c,
                                                struct str name, struct str old, struct buf *out,

@@ -48,7 +48,7 @@ static void queue_declare(struct change *c, void (*done)(void *arg, int status, 
     struct definition_connector connector;
     struct buf patch = {0}, dead_topic = {0};
     definition_connector_init(&connector, buf_str(&c->definition));
-    definition_connector_queue_put(&connector, /*has_revision=*/true, &patch);
+    definition_connector_queue_put(&connector, &patch);
     definition_dead_topic_put(&dead_topic, connector.dead_letter_topic, str_of(c->queue));
     api_queue_change(c->record.request,
                      &(struct api_queue_change){.tenant = connector.tenant,
