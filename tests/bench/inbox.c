@@ -136,7 +136,7 @@ static void measure_fan_out(bool is_detached, const char *what, unsigned command
     for (unsigned k = 0; k < commands; k++) {
         inbox_command_insert(&b.command);
         struct inbox_message_offsets at = inbox_command_insert_message(
-            &b.command, &(struct inbox_message){.tenant = STR("tenant")});
+            &b.command, &(struct inbox_message){.tenant = STR("tenant"), .payload = {1, k}});
         buf_put(&b.command, message, sizeof message);
         inbox_command_insert_message_end(&b.command, at);
         for (unsigned i = 0; i < FAN_OUT; i++)
