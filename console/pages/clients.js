@@ -50,11 +50,11 @@ function showList(root, route, context)
     function showMissing(page)
     {
         const absent = page.absent;
-        missing.hidden = !page.partial && !absent;
+        missing.hidden = !absent;
         missing.textContent =
             absent ? `${number(absent.sessions)} clients that are absent for more than a day have ` +
                          `${number(absent.queued)} messages (${bytes(absent.queuedBytes)}).`
-                   : 'A node runs an older version. Queues may be missing here.';
+                   : '';
     }
     const backlog = table({
         columns : [

@@ -87,8 +87,7 @@ struct balance_view {
     size_t led_count; /* the first led_count ranges are led by this node, which acts on them */
     /* time since this node joined; a node that was not heard of in this time is dead */
     usec_t known_usec;
-    bool is_one_loop;   /* all ranges of the store are on one event loop of a node */
-    bool merges_copies; /* a merge deletes the second copies of common rows */
+    bool is_one_loop; /* all ranges of the store are on one event loop of a node */
     struct balance_rule rule;
 };
 

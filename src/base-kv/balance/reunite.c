@@ -93,7 +93,7 @@ static bool can_meet(const struct balance_analysis *s, const struct range_descri
 static const struct range_descriptor *merger_of(const struct balance_analysis *s,
                                                 const struct range_descriptor *right)
 {
-    bool saves_copies = s->view->merges_copies && has_surplus_copies(s->view, right);
+    bool saves_copies = has_surplus_copies(s->view, right);
     if (!saves_copies && !is_spare(right))
         return NULL;
 

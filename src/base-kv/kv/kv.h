@@ -154,8 +154,6 @@ struct kv_host {
     void (*ready)(void *arg, const struct kv_range_view *r, bool is_ready);
     /* The bytes that splits and moves may add to this store on a node; UINT64_MAX: no limit. */
     uint64_t (*copy_room)(void *arg, unsigned loop, const struct uuid *node);
-    /* False while the machines keep both copies of a common row after a merge. */
-    bool (*merges_copies)(void *arg);
 };
 
 struct kv_store_conf {

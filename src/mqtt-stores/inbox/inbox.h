@@ -391,12 +391,12 @@ struct inbox_reply {
     struct str results; /* insert: one byte for each receiver; declare: the filters */
     /* insert: user of the last receiver whose queue was full */
     struct str user;
-    struct str assigned; /* receive: for inbox_reply_has_member; a leader of 0.3.0 omits it */
+    struct str assigned; /* receive: for inbox_reply_member; a leader of 0.3.0 omits it */
 };
 must_use bool inbox_reply_decode(struct str bytes, struct inbox_reply *out);
-/* Tells whether format 1 or 2 has given the message of this exchange to one member of the group, and not to
- * its queue. */
-bool inbox_reply_has_member(struct str assigned, uint64_t group);
+/* Finds the persistent member of a group to which format 1 has given the message of this exchange. Sets its
+ * client and incarnation. */
+bool inbox_reply_member(struct str assigned, uint64_t group, struct inbox_receiver *out);
 must_use bool inbox_reply_replay(struct str *rest, struct str *out_filter,
                                  struct str *out_position);
 must_use bool inbox_reply_phase(struct str *rest, struct inbox_msg_phase *out);

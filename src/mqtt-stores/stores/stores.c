@@ -192,7 +192,6 @@ static int tables_open(struct stores *s)
                                          .effect = stores_push_effect,
                                          .leader = on_inbox_leader_change,
                                          .copy_room = stores_disk_budget_copy_room,
-                                         .merges_copies = stores_disk_budget_merges_copies,
                                          .ready = stores_disk_budget_on_ready},
                                 .voter_count = c->inbox_voter_count},
         [STORES_TABLE_RETAIN] = {.name = "retain.store",

@@ -479,12 +479,12 @@ struct stores_exchange {
     enum outcome outcome;
     uint64_t exchange;
     uint64_t floor;
-    struct str
-        assigned; /* a view for the callback; empty unless an earlier release began the exchange */
+    /* A view for the callback; empty unless an earlier release began the exchange. */
+    struct str assigned;
 };
-/* Tells whether format 1 or 2 has given the message to one member of this group. No other member may get it
- * then [MQTT5 4.8.2]. group: the hash by which the broker identifies it. */
-bool stores_exchange_has_member(struct str assigned, uint64_t group);
+/* Finds the persistent member of a group to which data format 1 has given the message. group: the hash by
+ * which the broker identifies it. The client points into `assigned`. */
+bool stores_exchange_member(struct str assigned, uint64_t group, struct stores_receiver *out);
 struct stores_packet {
     uint16_t id;
     usec_t patience; /* kv_proposal.patience */

@@ -23,6 +23,7 @@ LONG = "stored once " * 100
 def fill(n):
     """Leaves one of each kind of row. Returns a client that must stay connected until the node is killed."""
     sessions = [("q0", "q/0", 0), ("q1", "q/1", 1), ("q2", "q/2", 2), ("half", "half", 2), ("wills", "will", 1),
+                ("half-member", "$share/h/half", 2),
                 ("member0", "$share/g/work", 1), ("member1", "$share/g/work", 1), *((name, "wide", 1) for name in WIDE)]
     for name, topic_filter, qos in sessions:
         subscribed(n, topic_filter, qos, name, **PERSISTENT).disconnect(wait=True)
@@ -62,6 +63,7 @@ def assert_complete(n, is_restored):
     half = resume(n, "half")
     assert half.recv().kind == PUBREL
     assert read_to_end(n, half, "half") == ["second"]
+    assert read_to_end(n, resume(n, "half-member"), "half") == ["first", "second"]
     assert resume(n, "wills").message() == ("will", "gone")
     work = []
     for name in ("member0", "member1"):

@@ -47,7 +47,6 @@ static void add_gone_nodes(struct kv_loop *l, struct kv_balance_view *v)
 static void add_room(const struct kv_home *h, struct kv_balance_view *v)
 {
     const struct kv_host *host = &h->store->conf.host;
-    v->view.merges_copies = host->merges_copies && host->merges_copies(host->arg);
     for (size_t i = 0; i < v->node_count && host->copy_room; i++) {
         v->node[i].has_room_limit = true;
         v->node[i].room = host->copy_room(host->arg, h->loop->index, &v->node[i].node);

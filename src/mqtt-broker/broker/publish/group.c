@@ -61,9 +61,18 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
     }
 }
 
-/* A will or an exchange of QoS 2 may come again, and must then reach the same member [MQTT5 4.8.2]. It
- * gets another identity than ordinary subscribers see. A session with an ordinary and a shared
- * subscription then gets both copies, and recognises each of them if it is repeated. */
+/* A member gets a will or an exchange of QoS 2 under another identity than ordinary subscribers see. A
+ * session with an ordinary and a shared subscription then gets both copies, and recognises each of them if
+ * it is repeated. */
+static void copy_for_group(const struct codec_msg *msg, const struct broker_target_group *g,
+                           struct codec_msg *out)
+{
+    memcpy(out, msg, sizeof *out);
+    atomic_init(&out->refs, 0);
+    out->incarnation = hash_u64(out->incarnation ^ g->id) | 1;
+}
+
+/* A will or an exchange may come again, and must then reach the same member [MQTT5 4.8.2]. */
 static void send_exchange(struct broker_publishing *p, const struct broker_target_group *g)
 {
     const struct codec_msg *msg = p->msg;
@@ -72,12 +81,30 @@ static void send_exchange(struct broker_publishing *p, const struct broker_targe
         return;
 
     struct codec_msg copy;
-    memcpy(&copy, msg, sizeof copy);
-    atomic_init(&copy.refs, 0);
-    copy.incarnation = hash_u64(copy.incarnation ^ g->id) | 1;
+    copy_for_group(msg, g, &copy);
     p->msg = &copy;
     send_to_live_member(p, r);
     p->msg = msg;
+}
+
+/* A client repeats a PUBLISH of QoS 2 from before an upgrade from data format 1, in which groups had no
+ * queue. The member that was chosen then may or may not have the message, and only its inbox knows. */
+static bool store_for_former_member(struct broker_publishing *p,
+                                    const struct broker_target_group *g)
+{
+    struct stores_receiver member;
+    if (likely(!p->waiting || p->waiting->exchange.assigned.n == 0) ||
+        !stores_exchange_member(p->waiting->exchange.assigned, g->id, &member))
+        return false;
+
+    const struct codec_msg *msg = p->msg;
+    struct codec_msg copy;
+    copy_for_group(msg, g, &copy);
+    p->msg = &copy;
+    p->receiver_count++;
+    broker_publishing_insert(p, &member, 1);
+    p->msg = msg;
+    return true;
 }
 
 static void send_without_queue(struct broker_publishing *p, const struct broker_target_group *g)
@@ -99,6 +126,8 @@ void broker_publishing_send_to_groups(struct broker_publishing *p, const struct 
     struct stores_receiver *queues = arena_alloc(a, count * sizeof *queues);
     for (size_t i = 0; i < count; i++) {
         const struct broker_target_group *g = &t->group[i];
+        if (store_for_former_member(p, g))
+            continue;
         if (broker_share_has_queue(p->loop, g, p->msg))
             queues[queue_count++] = broker_share_queue(a, g, p->msg);
         else

@@ -258,7 +258,7 @@ void broker_held_publish_deinit(struct broker_loop *l)
         broker_lookup_unref(w->held.lookup);
         broker_ahead_free(w->ahead);
         codec_msg_unref(w->msg);
-        mem_free(w);
+        broker_waiting_free(w);
     }
     broker_lookup_deinit(l);
 }

@@ -81,6 +81,12 @@ void broker_publishing_report(const struct broker_publishing *p, enum telemetry_
         report_without_conn(p->loop, p->tenant, p->done ? p->done->from : NULL, id, p->msg->topic);
 }
 
+void broker_waiting_free(struct broker_waiting *w)
+{
+    mem_free((void *)w->exchange.assigned.p);
+    mem_free(w);
+}
+
 struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p)
 {
     if (p->waiting)
@@ -183,7 +189,7 @@ static void release_done(void *arg, enum outcome outcome)
     if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SUB && w->conn->is_open)
         broker_conn_kick_for_store(w->conn);
     acknowledge(w);
-    mem_free(w);
+    broker_waiting_free(w);
 }
 
 /* Removes the packet identifier of a refused publish from the inbox before PUBREC is sent. */
@@ -280,7 +286,7 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
         w->done.fn(w->done.arg, broker_result_code(w->result));
     if (!w->conn && w->publisher)
         broker_conn_unref(w->publisher);
-    mem_free(w);
+    broker_waiting_free(w);
 }
 
 static enum broker_result result_of(const struct broker_publishing *p)
@@ -557,6 +563,8 @@ static void receive_done(void *arg, const struct stores_exchange *exchange)
 {
     struct broker_waiting *w = arg;
     w->exchange = *exchange;
+    size_t len = exchange->assigned.n;
+    w->exchange.assigned.p = len > 0 ? mem_dup(exchange->assigned.p, len) : NULL;
     w->is_ready = true;
     receiving_continue(w->conn);
 }
@@ -730,7 +738,7 @@ void broker_publish_conn_deinit(struct broker_conn *c)
     list_pop_each (w, &c->publish.queues->receiving, struct broker_waiting, link) {
         broker_ahead_free(w->ahead);
         codec_msg_unref(w->msg);
-        mem_free(w);
+        broker_waiting_free(w);
     }
     c->publish.queues = mem_free(c->publish.queues);
 }

@@ -47,7 +47,8 @@ struct broker_waiting {
     size_t len;               /* bytes of topic and payload */
     struct codec_msg *msg;    /* a copy, since broker_publishing_wait */
     struct list link;         /* in its queue */
-    struct stores_exchange exchange; /* the answer of the inbox about the packet identifier */
+    /* The answer of the inbox about the packet identifier. `assigned` is a copy on the heap. */
+    struct stores_exchange exchange;
     struct {
         struct list
             unmatched; /* in the list of the loop while it waits for a pending subscription or a turn */
@@ -92,6 +93,8 @@ static inline uint64_t broker_publishing_conn_id(const struct broker_publishing 
 
 /* A publish that ends at once allocates nothing. */
 struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p);
+
+void broker_waiting_free(struct broker_waiting *w);
 
 /* Begins a delivery to so many queues, as stores_receivers_weight counts them. End it with broker_delivery_end. */
 struct broker_waiting *broker_delivery_begin(struct broker_publishing *p, size_t queue_count);

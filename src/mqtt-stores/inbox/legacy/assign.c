@@ -7,7 +7,8 @@
  * the message again gets the same member [MQTT5 4.8.2]. A node of 0.3.0 reads the reply. */
 #include "inbox/legacy/legacy_priv.h"
 
-#define QUEUE_AS_MEMBER "Q" /* shorter than the stored form of any member */
+/* The first byte of a member that is a persistent session. Its incarnation and its client identifier follow. */
+#define MEMBER_IS_PERSISTENT 2
 
 static void assigned_put(struct buf *b, uint64_t group, struct str member)
 {
@@ -86,12 +87,17 @@ void inbox_legacy_apply_assign(struct inbox_apply_ctx *st, struct str fields)
         inbox_inbound_write(st, s, inbound);
 }
 
-bool inbox_reply_has_member(struct str assigned, uint64_t group)
+bool inbox_reply_member(struct str assigned, uint64_t group, struct inbox_receiver *out)
 {
     struct str member;
     for (uint64_t entry_group; inbox_assigned_next(&assigned, &entry_group, &member);) {
-        if (entry_group == group)
-            return !str_eq(member, STR(QUEUE_AS_MEMBER));
+        struct codec_cursor c = codec_cursor_of(member);
+        if (entry_group != group || codec_cursor_u8(&c) != MEMBER_IS_PERSISTENT)
+            continue;
+
+        *out = (struct inbox_receiver){.incarnation = codec_cursor_u64(&c)};
+        out->client = codec_cursor_bytes(&c, codec_cursor_left(&c));
+        return !c.bad && out->client.n > 0;
     }
     return false;
 }

@@ -285,9 +285,15 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
     stores_op_send(&request->op);
 }
 
-bool stores_exchange_has_member(struct str assigned, uint64_t group)
+bool stores_exchange_member(struct str assigned, uint64_t group, struct stores_receiver *out)
 {
-    return inbox_reply_has_member(assigned, group);
+    struct inbox_receiver member;
+    if (!inbox_reply_member(assigned, group, &member))
+        return false;
+
+    *out = (struct stores_receiver){
+        .client = member.client, .incarnation = member.incarnation, .qos = 2, .options = 2};
+    return true;
 }
 
 static void finish_release(struct session_op *request, enum outcome outcome,

@@ -309,12 +309,6 @@ uint64_t stores_disk_budget_copy_room(void *arg, unsigned loop, const struct uui
     return copy_room_of(&report);
 }
 
-bool stores_disk_budget_merges_copies(void *arg)
-{
-    (void)arg;
-    return true;
-}
-
 void stores_disk_budget_init(struct stores_client *c)
 {
     c->stores->disk.announced.room = UINT64_MAX; /* a node without a row has no limit */

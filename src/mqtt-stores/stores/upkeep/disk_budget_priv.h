@@ -14,4 +14,3 @@ void stores_disk_budget_deinit(struct stores_client *c);
 /* The callbacks of the inbox store; arg is the struct stores. */
 void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool is_ready);
 uint64_t stores_disk_budget_copy_room(void *arg, unsigned loop, const struct uuid *node);
-bool stores_disk_budget_merges_copies(void *arg);

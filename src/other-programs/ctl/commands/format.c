@@ -3,6 +3,7 @@
 #include "ctl/commands/format.h"
 
 #include "base/escape.h"
+#include "base/text.h"
 
 int ctl_format_hold(const struct ctl_options *o)
 {

@@ -371,8 +371,6 @@ static void show_queues(const struct codec_json *j, uint64_t now_ms, struct buf 
                    "their sessions: bilrostctl session expire 1d\n",
                    number_of(absent, "sessions"), number_of(absent, "queued"),
                    STR_ARG(ctl_format_size(number_of(absent, "queuedBytes"), text)));
-    if (codec_json_bool(GET(j, "partial")))
-        buf_put_str(out, STR("a node runs an older version: queues may be missing\n"));
 }
 
 static void show_named_queues(const struct codec_json *j, uint64_t now_ms, struct buf *out)

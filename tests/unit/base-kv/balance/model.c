@@ -160,7 +160,6 @@ unsigned model_next_steps(const struct model *m, size_t node,
     struct range_descriptor range[RANGES];
     struct balance_view v = {.self = model_node_id(node),
                              .node = nodes,
-                             .merges_copies = m->merges_copies,
                              .node_count = m->nodes,
                              .range = range,
                              .rule = m->rule};

@@ -17,7 +17,6 @@ struct model {
     struct balance_rule rule;
     unsigned steps, split_count;
     uint64_t budget[NODES]; /* bytes of all replicas of the node; 0: no limit */
-    bool merges_copies;
 };
 
 /* Live nodes. The first one leads all ranges and is their only voter. */

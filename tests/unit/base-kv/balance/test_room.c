@@ -11,7 +11,7 @@ static void cluster_init(struct model *m, size_t nodes, size_t ranges)
 {
     static const char keys[] = " @`p";
     model_init(m, nodes, ranges);
-    m->rule.is_automatic = m->merges_copies = true;
+    m->rule.is_automatic = true;
     for (size_t i = 1; i < ranges; i++) {
         m->range[i].id.id = range_id_mark_automatic(i);
         m->range[i].bounds.start = m->range[i - 1].bounds.end = str_view(keys + i - 1, 1);
@@ -120,10 +120,6 @@ START_TEST(copies_merge_after_the_upgrade)
     cluster_init(&m, (size_t)_i, 5);
     publish(&m, 0, FIRMWARE);
     m.range[2].bytes = m.range[2].common_bytes = 0; /* its bucket has no receiver */
-    m.merges_copies = false;
-    model_settle(&m, 0);
-
-    m.merges_copies = true;
     model_settle(&m, STEPS_MAX);
     ck_assert_uint_eq(m.ranges, 1);
     ck_assert_uint_eq(m.range[0].bytes, FIRMWARE);

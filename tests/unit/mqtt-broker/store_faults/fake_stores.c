@@ -22,7 +22,7 @@ struct stores {
     uint64_t last_number; /* the last incarnation or exchange number */
     unsigned wills_done;
     bool are_wills_published;
-    bool has_retained, has_long_queues;
+    bool has_retained;
     unsigned retain_puts, retain_streak; /* the streak counts puts of last_topic in a row */
     char last_topic[64];                 /* of the last retained message */
     bool is_held[FAKE_STORES_OP_COUNT];
@@ -460,11 +460,6 @@ void stores_replay_save(struct stores_client *c, const struct stores_session *s,
     call_with_done(c, FAKE_STORES_REPLAY_SAVE, done, arg);
 }
 
-void fake_stores_enable_long_queues(struct stores *s)
-{
-    s->has_long_queues = true;
-}
-
 bool stores_is_stopping(const struct stores_client *c)
 {
     (void)c;
@@ -473,7 +468,8 @@ bool stores_is_stopping(const struct stores_client *c)
 
 bool stores_can(const struct stores_client *c, enum format_feature feature)
 {
-    return c->stores.has_long_queues || format_needs[feature].format < FORMAT_RECORDED;
+    (void)c;
+    return format_can(FORMAT_PREVIOUS, feature);
 }
 
 void stores_unsub(struct stores_client *c, const struct stores_session *s,
@@ -515,10 +511,10 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
 {
     (void)tenant;
     (void)from;
-    (void)r;
-    (void)count;
-    buf_put(&c->stores.inserted, msg->payload.p, msg->payload.n > 0);
-    call_new(c, FAKE_STORES_INSERT, arg)->inserted = cb;
+    bool is_for_group = count > 0 && str_has_prefix(r->client, STR(STORES_GROUP_PREFIX));
+    if (!is_for_group)
+        buf_put(&c->stores.inserted, msg->payload.p, msg->payload.n > 0);
+    call_new(c, is_for_group ? FAKE_STORES_GROUP_INSERT : FAKE_STORES_INSERT, arg)->inserted = cb;
 }
 
 void stores_hurry(struct stores_client *c, const struct stores_session *s)
@@ -543,6 +539,14 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
     (void)packet;
     (void)cancel_group;
     call_new(c, FAKE_STORES_RECEIVE, arg)->exchange = cb;
+}
+
+bool stores_exchange_member(struct str assigned, uint64_t group, struct stores_receiver *out)
+{
+    (void)assigned;
+    (void)group;
+    (void)out;
+    return false;
 }
 
 void stores_session_info_read(struct stores_client *c, struct str tenant, struct str client,

@@ -19,7 +19,7 @@ enum fake_stores_op {
     FAKE_STORES_RETAIN_PUT,
     FAKE_STORES_RETAIN_MATCH,
     FAKE_STORES_RECEIVE,
-    FAKE_STORES_ASSIGN,
+    FAKE_STORES_GROUP_INSERT,
     FAKE_STORES_MATCH,
     FAKE_STORES_REPLAY_SAVE,
     FAKE_STORES_FETCH,
@@ -40,8 +40,6 @@ void fake_stores_add_subscriber(struct stores *s, const char *tenant, const char
 /* From now on each filter matches two retained messages, with the payloads "1" and "2". */
 void fake_stores_add_retained(struct stores *s);
 
-/* Until then the stores are like those of a cluster with an older node. */
-void fake_stores_enable_long_queues(struct stores *s);
 /* Holds back all later operations of this kind. */
 void fake_stores_hold(struct stores *s, enum fake_stores_op op);
 /* Completes the newest held operation in the next turn. Returns false if none is held. */

@@ -77,7 +77,6 @@ static struct broker_member *lease_job(const struct codec_msg *msg)
 /* A persistent member gets a job of QoS 2 and stores it in its inbox, but no push follows. */
 static void store_job_without_push(const struct codec_msg *msg)
 {
-    fake_stores_enable_long_queues(stores);
     ck_assert_uint_eq(CONNECT_STORED(), 0);
     struct broker_member *m = lease_job(msg);
     TURN_UNTIL(fake_stores_inserted(stores).n == 1 && !broker_job_first(m, MEMBER_PASSED_ON)->msg);
@@ -116,7 +115,6 @@ END_TEST
 /* An earlier attempt may have claimed the job. Then nobody else gets it, and this member must not send it. */
 START_TEST(clean_member_is_disconnected_if_its_queue_drops_it_during_a_claim)
 {
-    fake_stores_enable_long_queues(stores);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     (void)lease_job(&job_msg);
     fake_stores_set_outcome(stores, FAKE_STORES_PROGRESS, OUTCOME_E_CONFLICT);
@@ -198,7 +196,6 @@ END_TEST
 /* The position is saved only after the whole page is in the inbox. */
 START_TEST(failed_inserts_of_retained_messages_are_repeated)
 {
-    fake_stores_enable_long_queues(stores);
     ck_assert_uint_eq(CONNECT_STORED(), 0);
     fake_stores_add_retained(stores);
     fake_stores_hold(stores, FAKE_STORES_REPLAY_SAVE);
@@ -360,7 +357,7 @@ START_TEST(partly_delivered_qos2_publish_is_not_refused)
 {
     fake_stores_add_subscriber(stores, "default", "t");
     fake_stores_add_subscriber(stores, "default", "$share/g/t");
-    fake_stores_set_outcome(stores, FAKE_STORES_ASSIGN, OUTCOME_E_UNAVAILABLE);
+    fake_stores_set_outcome(stores, FAKE_STORES_GROUP_INSERT, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(CONNECT_STORED(), 0);
     SEND("\x34\x07\0\1t\0\2\0x");
     ck_assert_uint_eq((uint8_t)receive_packet(14).p[0], 0x89);

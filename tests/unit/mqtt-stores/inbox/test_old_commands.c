@@ -133,6 +133,8 @@ START_TEST(shared_member_of_a_will_is_fixed)
 }
 END_TEST
 
+#define PERSISTENT_MEMBER "\2\1\1\1\1\1\1\1\1one"
+
 START_TEST(repeated_exchange_names_the_groups_that_have_a_member)
 {
     struct fixture w;
@@ -143,13 +145,16 @@ START_TEST(repeated_exchange_names_the_groups_that_have_a_member)
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     ck_assert_uint_eq(w.reply.assigned.n, 0);
     ck_assert(assign_returns(&w, &ref, 6, "Q", "", "Q")); /* the queue of the group */
-    ck_assert(assign_returns(&w, &ref, 7, "one", "", "one"));
+    ck_assert(assign_returns(&w, &ref, 7, PERSISTENT_MEMBER, "", PERSISTENT_MEMBER));
+    ck_assert(assign_returns(&w, &ref, 8, "\3clean session", "", "\3clean session"));
     replica_reload(&w.r);
 
     inbox_command_receive(&w.command, &ref, 9);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
+    struct inbox_receiver member = {0};
     for (uint64_t group = 5; group <= 8; group++)
-        ck_assert(inbox_reply_has_member(w.reply.assigned, group) == (group == 7));
+        ck_assert(inbox_reply_member(w.reply.assigned, group, &member) == (group == 7));
+    ck_assert(str_eq(member.client, STR("one")) && member.incarnation == 0x0101010101010101);
     fixture_close(&w);
 }
 END_TEST
