@@ -12,7 +12,6 @@ from ctl import ctl, wait_for_status
 from deadlines import DEADLINE
 from disks import cluster_with_disks, delay_disk
 from prometheus import Prometheus
-from releases import FIFTH, ctl_of, old_cluster, release, restart_with
 from targets import Picky
 from waiting import assert_equal, retry, until
 

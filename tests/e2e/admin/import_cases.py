@@ -7,13 +7,13 @@ import subprocess
 import time
 
 from accounts import account_cluster, assert_disconnected, login
-from api import ADMIN, api_get, api_node
+from api import ADMIN, api_node
 from case_runner import slow
 from clients import PERSISTENT, answers_ping, connected, publish_acked, subscribed
 from connectors import command, queue_info
 from ctl import ctl, ctl_path
 from paths import TOP
-from releases import WITHOUT_HEALTH, old_cluster
+from releases import old_cluster
 from waiting import assert_equal, retry
 
 

@@ -9,7 +9,6 @@ from clients import connected, offline_session
 from connectors import command, queue_node
 from ctl import checked_output, ctl
 from queues import numbers, publish_all
-from releases import WITHOUT_HEALTH, old_cluster
 
 
 def assert_refused(w, n, line, code, *texts):

@@ -1,5 +1,4 @@
 """Parameters in the query, and commands through proxies.  SPDX-License-Identifier: Apache-2.0"""
-import json
 import os
 import select
 

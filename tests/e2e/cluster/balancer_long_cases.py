@@ -2,15 +2,15 @@
 import os
 import shutil
 
-from api import api_get, with_api
-from balancers import SPLIT_KEY, STORE, add_scripted, balancer, dry_run, refusal, rules_of, scripted_cluster, set_answer
+from api import api_get
+from balancers import SPLIT_KEY, STORE, balancer, dry_run, refusal, rules_of, scripted_cluster, set_answer
 from case_runner import slow
 from clusters import even_voters
 from ctl import ctl, ctl_path
 from deadlines import DEADLINE
 from logs import log_count
 from mqtt import Client
-from releases import FIRST, SECOND, THIRD, install, release, restart_with
+from releases import FIRST, SECOND, THIRD, release
 from waiting import assert_equal, retry, until
 
 SLOW = slow("long waits for balancers, and old releases")

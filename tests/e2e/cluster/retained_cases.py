@@ -6,8 +6,7 @@ from case_runner import slow
 from clients import connected, subscribed
 from clusters import disable_balancer, pause, place_replicas, ready_cluster
 from ranges import roles
-from releases import old_cluster, restart_with
-from waiting import assert_equal, retry
+from waiting import assert_equal
 
 STORE = "retain.store"
 TOPICS, SUBSCRIPTIONS = 4000, 200

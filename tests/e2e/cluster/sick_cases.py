@@ -17,7 +17,7 @@ from names import topic, unique_name
 from pictures import last_will
 from programs import copy_plugin
 from ranges import led_ranges, node_id, session_leader, socket_get
-from releases import WITHOUT_HEALTH, old_cluster, restart_with
+from releases import old_cluster, restart_with
 from virtual_cluster import Nodes, node_request
 from waiting import RECOVERY_TIMEOUT, assert_equal, retry, until
 

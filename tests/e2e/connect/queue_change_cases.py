@@ -1,16 +1,17 @@
 """Commands that write to two stores, and nodes that die between the two.  SPDX-License-Identifier: Apache-2.0"""
 import json
+import os
 import threading
 
 from api import admin_request, api_get
 from case_runner import slow
 from clients import PERSISTENT, connected
-from clusters import disable_balancer, pause, place_replicas, ready_cluster, wait_replicated
+from clusters import pause, place_replicas, ready_cluster, wait_replicated
 from connectors import acknowledge, command, queue_info, queue_node, reader, take, wait_backlog
-from ctl import ctl, ctl_path
+from ctl import checked_output, ctl, ctl_path
 from mqtt import PUBLISH, SUBSCRIBE, props, text
 from queues import numbers, publish_all
-from ranges import move_leaders, roles
+from ranges import roles
 from releases import WITHOUT_HEALTH, ctl_of, install, old_cluster, upgrade_stopped, wait_switched
 from waiting import retry, until
 

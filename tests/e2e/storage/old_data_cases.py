@@ -7,7 +7,7 @@ import struct
 from api import api_get, api_node, with_api
 from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
-from clusters import STORES, wait_three_voters
+from clusters import wait_three_voters
 from ctl import checked_output, ctl
 from mqtt import PUBCOMP, PUBLISH, PUBREC, PUBREL
 from queues import numbers, publish_all, read_to_end, resume

@@ -9,7 +9,6 @@ from deadlines import DEADLINE
 from disks import LongQueue, data_path, flip_bit_of, store_metric
 from queues import resume
 from ranges import move_leaders, session_leader
-from releases import WITHOUT_HEALTH, old_cluster, restart_with
 from waiting import expect, retry
 
 DAMAGED = 20  # number of the message

@@ -93,8 +93,8 @@ static bool store_for_former_member(struct broker_publishing *p,
                                     const struct broker_target_group *g)
 {
     struct stores_receiver member;
-    if (likely(!p->waiting || p->waiting->exchange.assigned.n == 0) ||
-        !stores_exchange_member(p->waiting->exchange.assigned, g->id, &member))
+    if (likely(!p->waiting || p->waiting->assigned.n == 0) ||
+        !stores_exchange_member(p->waiting->assigned.view, g->id, &member))
         return false;
 
     const struct codec_msg *msg = p->msg;

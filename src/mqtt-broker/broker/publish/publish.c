@@ -83,7 +83,7 @@ void broker_publishing_report(const struct broker_publishing *p, enum telemetry_
 
 void broker_waiting_free(struct broker_waiting *w)
 {
-    mem_free((void *)w->exchange.assigned.p);
+    str_free(&w->assigned);
     mem_free(w);
 }
 
@@ -563,8 +563,8 @@ static void receive_done(void *arg, const struct stores_exchange *exchange)
 {
     struct broker_waiting *w = arg;
     w->exchange = *exchange;
-    size_t len = exchange->assigned.n;
-    w->exchange.assigned.p = len > 0 ? mem_dup(exchange->assigned.p, len) : NULL;
+    if (unlikely(exchange->assigned.n > 0))
+        w->assigned = str_dup(exchange->assigned);
     w->is_ready = true;
     receiving_continue(w->conn);
 }

@@ -47,8 +47,8 @@ struct broker_waiting {
     size_t len;               /* bytes of topic and payload */
     struct codec_msg *msg;    /* a copy, since broker_publishing_wait */
     struct list link;         /* in its queue */
-    /* The answer of the inbox about the packet identifier. `assigned` is a copy on the heap. */
-    struct stores_exchange exchange;
+    struct stores_exchange exchange; /* the answer of the inbox about the packet identifier */
+    struct str_owned assigned;       /* a copy of that part of it */
     struct {
         struct list
             unmatched; /* in the list of the loop while it waits for a pending subscription or a turn */

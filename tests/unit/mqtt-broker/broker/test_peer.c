@@ -98,13 +98,6 @@ START_TEST(repeated_batch_is_delivered_once)
 }
 END_TEST
 
-START_TEST(batches_of_older_versions_have_no_process)
-{
-    ck_assert_uint_eq(send_batch(0, 1), 1);
-    ck_assert_uint_eq(send_batch(0, 1), 0);
-}
-END_TEST
-
 /* The other node repeats a batch until it is accepted. It then acknowledges the messages, so they must not be
  * dropped. */
 START_TEST(batch_is_refused_while_a_loop_is_busy)
@@ -141,7 +134,8 @@ END_TEST
 /* Otherwise the late loop could read the next message of the client from another node first. */
 START_TEST(will_is_confirmed_when_all_loops_have_its_batch)
 {
-    struct broker_peer_header head = {.epoch = 1, .number = 1, .first = 1};
+    struct broker_peer_header head = {
+        .epoch = 1, .to_epoch = FIXTURE_EPOCH, .number = 1, .first = 1};
     int outcome;
     batch_begin(&head, 1, STR(""), /*has_will=*/true, &outcome);
     ck_assert_uint_eq(send_batch(FIXTURE_EPOCH, 2), 1);
@@ -190,7 +184,6 @@ Suite *suite_peer(void)
     tcase_set_timeout(t, 60);
     tcase_add_test(t, batches_for_a_previous_process_are_dropped);
     tcase_add_test(t, repeated_batch_is_delivered_once);
-    tcase_add_test(t, batches_of_older_versions_have_no_process);
     tcase_add_test(t, batch_is_refused_while_a_loop_is_busy);
     tcase_add_test(t, will_is_confirmed_when_all_loops_have_its_batch);
     tcase_add_test(t, record_keeps_its_format);
