@@ -63,7 +63,9 @@ def assert_complete(n, is_restored):
     half = resume(n, "half")
     assert half.recv().kind == PUBREL
     assert read_to_end(n, half, "half") == ["second"]
-    assert read_to_end(n, resume(n, "half-member"), "half") == ["first", "second"]
+    member = resume(n, "half-member")  # "end" has QoS 1, so it may pass the others
+    assert_equal(sorted(member.message()[1] for _ in range(3)), ["end", "first", "second"])
+    member.nothing()
     assert resume(n, "wills").message() == ("will", "gone")
     work = []
     for name in ("member0", "member1"):
