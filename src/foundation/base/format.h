@@ -2,6 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include <stdbool.h>
+
 enum format {
     /* The last before any default changed. Earlier versions left no mark that would tell them apart. */
     FORMAT_UNMARKED = 5,

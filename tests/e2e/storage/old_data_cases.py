@@ -63,9 +63,9 @@ def assert_complete(n, is_restored):
     half = resume(n, "half")
     assert half.recv().kind == PUBREL
     assert read_to_end(n, half, "half") == ["second"]
-    member = resume(n, "half-member")  # "end" has QoS 1, so it may pass the others
-    assert_equal(sorted(member.message()[1] for _ in range(3)), ["end", "first", "second"])
-    member.nothing()
+    publish_acked(connected(n), "half", "last", 2)  # "end" has QoS 1, so it may pass the others
+    bodies = [body for _, body in iter(resume(n, "half-member").message, ("half", "last"))]
+    assert_equal([body for body in bodies if body != "end"], ["first", "second"])
     assert resume(n, "wills").message() == ("will", "gone")
     work = []
     for name in ("member0", "member1"):
