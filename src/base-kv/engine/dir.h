@@ -64,6 +64,7 @@ must_use int engine_dir_read_node_id(struct engine_fs fs, const char *path, stru
 struct engine_dir_found {
     unsigned format; /* 0: the directory is empty */
     struct uuid node;
+    bool has_cluster; /* a node of a cluster has opened it */
 };
 must_use int engine_dir_check(const struct engine_dir_conf *conf, struct engine_dir_found *out,
                               struct buf *out_why);

@@ -34,7 +34,14 @@ static void log_version_mismatch(struct cluster *c, const struct gossip_effect *
     char what[200];
     const struct gossip_member *self = gossip_self(c->gossip);
     unsigned min = (unsigned)(e->epoch >> 16), max = (unsigned)(e->epoch & 0xFFFF);
-    if (min < format_protocol(FORMAT_PREVIOUS))
+    unsigned previous = format_protocol(FORMAT_PREVIOUS);
+    bool can_follow = min < previous && max >= self->version_min;
+
+    /* A new node of the previous release takes the format of this cluster in a moment. */
+    if (can_follow && gossip_live_count(c->gossip) > 1)
+        return;
+
+    if (can_follow || max < previous)
         str_copy(
             what, sizeof what,
             STR("is rejected as a member: its data format is before 6. " CLUSTER_OLDER_ADVICE));

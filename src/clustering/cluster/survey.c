@@ -22,11 +22,10 @@ struct survey {
     struct net_loop *loop;
     struct net_worker *worker; /* only for SRV records */
     struct cluster_cipher *cipher;
-    struct uuid asker, self;
+    struct uuid asker;
     struct list lookups, questions; /* the open ones */
     unsigned question_count;
-    bool has_current_node, has_older_node;
-    struct cluster_older_node *older;
+    struct cluster_survey *result;
 };
 
 struct lookup {
@@ -54,19 +53,16 @@ static void question_free(struct question *q)
 
 static void note_answer(const struct question *q, const struct gossip_member *node)
 {
-    struct survey *s = q->survey;
-    if (uuid_eq(&node->uuid, &s->self))
+    struct cluster_survey *result = q->survey->result;
+    if (uuid_eq(&node->uuid, &result->self) || node->version_min < result->protocol_min)
         return;
-    if (node->version_min >= format_protocol(FORMAT_PREVIOUS)) {
-        s->has_current_node = true;
-        return;
-    }
 
     struct meta meta;
     cluster_meta_get(node->meta, &meta);
-    str_copy(s->older->release, sizeof s->older->release, meta.release);
-    (void)net_address_format(&q->address, s->older->address);
-    s->has_older_node = true;
+    str_copy(result->release, sizeof result->release, meta.release);
+    (void)net_address_format(&q->address, result->address);
+    result->protocol_min = node->version_min;
+    result->has_answer = true;
 }
 
 /* A node with other keys or another name of the cluster gives no usable answer. Joining reports that. */
@@ -172,8 +168,8 @@ static void ask_all(struct survey *s, const struct cluster_host_conf *conf)
 static void await_answers(struct survey *s)
 {
     usec_t end = net_loop_now(s->loop) + SURVEY_USEC;
-    while (!s->has_current_node && net_loop_now(s->loop) < end &&
-           !(list_empty(&s->lookups) && list_empty(&s->questions)))
+    while (s->result->protocol_min < format_protocol(FORMAT_PREVIOUS) &&
+           net_loop_now(s->loop) < end && !(list_empty(&s->lookups) && list_empty(&s->questions)))
         net_loop_turn(s->loop, end - net_loop_now(s->loop));
 }
 
@@ -195,14 +191,13 @@ static void survey_deinit(struct survey *s)
     cluster_cipher_free(s->cipher);
 }
 
-bool cluster_survey_finds_older(const struct cluster_host_conf *conf, const struct uuid *self,
-                                struct cluster_older_node *out)
+void cluster_survey_run(const struct cluster_host_conf *conf, struct cluster_survey *survey)
 {
-    struct survey s = {.asker = net_random_uuid(), .self = *self, .older = out};
+    struct survey s = {.asker = net_random_uuid(), .result = survey};
     list_init(&s.lookups);
     list_init(&s.questions);
     if (net_loop_new(&(struct net_loop_conf){0}, &s.loop) != 0)
-        return false; /* then the node cannot start either */
+        return; /* then the node cannot start either */
 
     struct keyring ring;
     (void)cluster_keyring_read(conf->data_path, conf->key, conf->key_count, &ring);
@@ -212,5 +207,4 @@ bool cluster_survey_finds_older(const struct cluster_host_conf *conf, const stru
     ask_all(&s, conf);
     await_answers(&s);
     survey_deinit(&s);
-    return s.has_older_node && !s.has_current_node;
 }

@@ -9,16 +9,16 @@
 #define CLUSTER_OLDER_ADVICE                                                                       \
     "Upgrade all nodes to 0.3.0 first, or stop all nodes, upgrade them and start them again"
 
-struct cluster_older_node {
+struct cluster_survey {
+    struct uuid self; /* the caller sets it: a running process of this node does not count */
+    bool has_answer;
+    /* The node that has recorded the latest data format. The others follow it. */
+    unsigned protocol_min;
     char address[NET_ADDRESS_TEXT];
     char release[64];
 };
 
-/* Tells whether the cluster has not reached the data format of the previous release, and names one of its
- * nodes. That needs an answer of such a node, and none of a node that has the format. A running process of
- * `self` does not count.
- *
- * Asks the seeds and the peers in conf->data_path, and blocks for up to 3 s while one is silent. It writes
- * no file, and no node takes the caller for a member. conf needs no loops and no worker. */
-bool cluster_survey_finds_older(const struct cluster_host_conf *conf, const struct uuid *self,
-                                struct cluster_older_node *out);
+/* Asks the seeds and the peers in conf->data_path, until one has the format of the previous release or a later
+ * one. Blocks for up to 3 s while one is silent. It writes no file, and no node takes the caller for a member.
+ * conf needs no loops and no worker. */
+void cluster_survey_run(const struct cluster_host_conf *conf, struct cluster_survey *survey);

@@ -394,7 +394,7 @@ struct inbox_reply {
     struct str assigned; /* receive: for inbox_reply_member; a leader of 0.3.0 omits it */
 };
 must_use bool inbox_reply_decode(struct str bytes, struct inbox_reply *out);
-/* Finds the persistent member of a group to which format 1 has given the message of this exchange. Sets its
+/* Finds the persistent member of a group to which format 1 has given the message of an exchange, or a will. Sets its
  * client and incarnation. */
 bool inbox_reply_member(struct str assigned, uint64_t group, struct inbox_receiver *out);
 must_use bool inbox_reply_replay(struct str *rest, struct str *out_filter,
@@ -466,6 +466,7 @@ struct inbox_effect {
     uint64_t will_id;
     /* WILL: retained messages of other clients from after this time stay. 0: none stays. */
     uint64_t alive_hlc;
+    struct str assigned;    /* WILL: for inbox_reply_member */
     struct str message;     /* PUSH, WILL */
     struct str rest;        /* PUSH: read with inbox_effect_push; GONE: with inbox_effect_filter */
     struct inbox_drop drop; /* DROPPED */

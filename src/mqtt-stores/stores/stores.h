@@ -67,7 +67,8 @@ struct stores_will {
     struct codec_msg_origin origin; /* earlier releases have stored only parts of it, or none */
     const struct codec_msg *msg;    /* its incarnation and exchange identify repetitions */
     uint64_t id;
-    uint64_t alive_hlc; /* as in struct stores_retain_rules */
+    uint64_t alive_hlc;  /* as in struct stores_retain_rules */
+    struct str assigned; /* for stores_exchange_member */
     /* Not empty: this is no will, and msg has only the numbers. STORES_EVENT_CONNECTED, or why the
      * connection with this stores_attach.presence has ended. */
     struct str event, presence;

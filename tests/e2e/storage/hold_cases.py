@@ -5,13 +5,16 @@ import pathlib
 from api import api_get, api_node, with_api
 from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
+from clusters import pause
 from connectors import command, reader, take
 from ctl import checked_output, ctl
+from deadlines import DEADLINE
 from load import Publisher, Subscriber, assert_nothing_lost, wait_progress
 from queues import numbers, publish_all, resume
 from releases import FIFTH, FORMAT, FORMAT_OF, PREVIOUS, ctl_of, format_on_disk, install, old_cluster, release, restart_with, upgrade_stopped, wait_switched
 from waiting import assert_equal, retry
 
+EXIT_CONFIG = 78
 HELD = FORMAT_OF[PREVIOUS]
 NEEDS_NEW_FORMAT = "ban", "address", "192.0.2.0/24"
 LARGE = "x" * 100000  # the new format stores such a retained message in another way
@@ -51,6 +54,60 @@ def test_hold_of_the_newest_format_is_for_the_next_upgrade(w):
     assert api_get(port, "/format") == {"dataFormat": FORMAT, "newest": FORMAT, "held": True, "waiting": []}
     command(w, n, "--yes", "format", "release")
     assert not api_get(port, "/format")["held"]
+
+
+def held_cluster(w, count=3, started=None):
+    def prepare(n):
+        n.api = with_api(n)
+        hold_file(n).parent.mkdir(exist_ok=True)
+        hold_file(n).touch()
+    return w.cluster(count, prepare=prepare, started=started)
+
+
+@slow("it waits for a confirmation in vain")
+def test_hold_needs_the_confirmation_of_a_majority(w):
+    first, *others = held_cluster(w)
+    command(w, first, "format", "hold")
+    pause(others)
+    code, out, errors = ctl(w, first, "format", "hold")
+    assert (code, out) == (1, "") and "have not confirmed" in errors, errors
+
+
+@slow("four nodes")
+def test_node_that_has_switched_alone_does_not_end_a_hold(w):
+    *nodes, stray = held_cluster(w, 4, started=3)
+    hold_file(stray).unlink()
+    stray.edit("clusterConfig : { enable = true;", "clusterConfig : { enable = false;")
+    assert stray.start().wait_ready().terminate() == 0 and format_on_disk(stray) == FORMAT
+    stray.edit("clusterConfig : { enable = false;", "clusterConfig : { enable = true;")
+    stray.launch()
+    assert stray.process.wait(DEADLINE) == EXIT_CONFIG and "Start with an empty directory" in stray.tail(1000)
+    assert_held(w, nodes[0])
+
+    command(w, nodes[0], "--yes", "format", "release")
+    wait_switched(nodes, [n.api for n in nodes])
+    stray.start().wait_ready()
+
+
+@slow("an old release")
+def test_hold_works_without_a_quorum_and_by_a_late_file(w):
+    nodes, _ = old_cluster(w)
+    for n in nodes:
+        n.kill()
+    for n in nodes:
+        install(n, w.args.broker)
+    ctl(w, nodes[1].start(), "format", "hold")  # nobody is there to confirm it
+    upgrade_stopped(w, nodes[1:2] + nodes[::2])
+    assert_held(w, nodes[1])
+
+    restart_with(nodes[2], release(PREVIOUS))
+    retry(lambda: assert_equal(hold_file(nodes[1]).exists(), False))
+    command(w, nodes[0], "--yes", "format", "release")
+    for n in nodes:
+        hold_file(n).touch()
+    restart_with(nodes[2], w.args.broker)
+    for n in nodes:
+        retry(lambda: assert_held(w, n))
 
 
 @slow("an old release")

@@ -385,7 +385,7 @@ int engine_dir_check(const struct engine_dir_conf *conf, struct engine_dir_found
         r = check_empty(d, out_why);
     else if (r == 0)
         r = check_owner(d, conf, out_why);
-    *out = (struct engine_dir_found){d->format, d->node};
+    *out = (struct engine_dir_found){d->format, d->node, d->cluster.n > 0};
     engine_dir_close(d);
     return r;
 }

@@ -72,7 +72,7 @@ static void copy_for_group(const struct codec_msg *msg, const struct broker_targ
     out->incarnation = hash_u64(out->incarnation ^ g->id) | 1;
 }
 
-/* A will or an exchange may come again, and must then reach the same member [MQTT5 4.8.2]. */
+/* A will or an exchange may come again, and then reaches the same member unless the members have changed. */
 static void send_exchange(struct broker_publishing *p, const struct broker_target_group *g)
 {
     const struct codec_msg *msg = p->msg;
@@ -87,22 +87,42 @@ static void send_exchange(struct broker_publishing *p, const struct broker_targe
     p->msg = msg;
 }
 
-/* A client repeats a PUBLISH of QoS 2 from before an upgrade from data format 1, in which groups had no
+/* NULL: the session has left the group. */
+static const struct dist_receiver *member_find(const struct broker_target_group *g,
+                                               const struct stores_receiver *session)
+{
+    struct dist_member_cursor members = dist_group_members(g->group);
+    for (const struct dist_receiver *r; (r = dist_member_next(&members)) != NULL;)
+        if (r->kind == DIST_KIND_INBOX && r->session == session->incarnation &&
+            str_eq(str_view(r->client, r->client_len), session->client))
+            return r;
+    return NULL;
+}
+
+/* A will or a PUBLISH of QoS 2 comes again after an upgrade from data format 1, in which groups had no
  * queue. The member that was chosen then may or may not have the message, and only its inbox knows. */
 static bool store_for_former_member(struct broker_publishing *p,
                                     const struct broker_target_group *g)
 {
-    struct stores_receiver member;
-    if (likely(!p->waiting || p->waiting->assigned.n == 0) ||
-        !stores_exchange_member(p->waiting->assigned.view, g->id, &member))
+    struct str assigned = p->done ? p->done->assigned : STR("");
+    if (p->waiting && p->waiting->assigned.n > 0)
+        assigned = p->waiting->assigned.view;
+    struct stores_receiver session;
+    if (likely(assigned.n == 0) || !stores_exchange_member(assigned, g->id, &session))
         return false;
 
     const struct codec_msg *msg = p->msg;
     struct codec_msg copy;
     copy_for_group(msg, g, &copy);
     p->msg = &copy;
-    p->receiver_count++;
-    broker_publishing_insert(p, &member, 1);
+    const struct dist_receiver *member = member_find(g, &session);
+    if (member) {
+        broker_publishing_store(p, &member, 1);
+    } else {
+        session.qos = session.options = msg->qos;
+        p->receiver_count++;
+        broker_publishing_insert(p, &session, 1);
+    }
     p->msg = msg;
     return true;
 }

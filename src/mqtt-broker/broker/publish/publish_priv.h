@@ -27,6 +27,7 @@ struct broker_publish_done {
     uint64_t alive_hlc; /* of a will, as in struct stores_retain_rules */
     /* Instead of fn, if the broker is freed while the message waits at a gate. May be NULL. */
     void (*abandon)(void *arg);
+    struct str assigned; /* of a will, as in struct stores_will; valid until fn is called */
 };
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct codec_msg *msg, const struct broker_publish_done *done);

@@ -33,6 +33,7 @@ struct will {
     struct broker_loop *loop;
     struct telemetry_event_client from; /* the connection that left it; owned except the tenant */
     uint64_t id;
+    struct str assigned;
     uint8_t reason; /* the result of the publish */
     bool is_presence;
     bool is_obsolete; /* another node has published it, or will do so */
@@ -104,12 +105,13 @@ static void will_send(struct broker_loop *l, struct broker_tenant *tenant,
 
     struct will init = {.loop = l,
                         .id = will->id,
+                        .assigned = will->assigned,
                         .is_presence = will->event.n > 0,
                         .from = client_of(tenant, will, msg.topic)};
     struct will *w = STR_PACK(&init, &init.from.user, &init.from.client_id, &init.from.address,
-                              &init.from.topic);
-    struct broker_publish_done done = {will_done,       w,           &w->from, will_is_needed,
-                                       will->alive_hlc, will_abandon};
+                              &init.from.topic, &init.assigned);
+    struct broker_publish_done done = {
+        will_done, w, &w->from, will_is_needed, will->alive_hlc, will_abandon, w->assigned};
     broker_sender_publish(l, &(struct broker_sender_key){tenant, will->client}, &msg, &done);
     buf_deinit(&topic);
     buf_deinit(&payload);
@@ -154,7 +156,7 @@ static void undecided_add(struct broker_loop *l, struct broker_tenant *tenant,
     init.will.msg = init.msg;
     struct undecided_will *u =
         STR_PACK(&init, &init.will.tenant, &init.will.client, &init.will.origin.user,
-                 &init.will.origin.address, &init.will.origin.login);
+                 &init.will.origin.address, &init.will.origin.login, &init.will.assigned);
     list_push_back(&l->publish.undecided_wills.all, &u->link);
     net_timer_set_by(l->net, &l->publish.undecided_wills.timer, now);
 }

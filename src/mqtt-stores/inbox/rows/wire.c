@@ -473,6 +473,7 @@ bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
     out->member_id = f.member_id;
     out->event = f.event;
     out->will_id = f.will_id;
+    out->assigned = f.assigned;
     out->alive_hlc = f.alive_hlc;
     out->hlc = f.hlc;
     out->message = f.message;

@@ -172,6 +172,7 @@ void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending
     inbox_put_u64(v, INBOX_TAG(effect_record, alive_hlc), w->alive_hlc);
     inbox_put_str(v, INBOX_TAG(effect_record, message), w->message.view);
     inbox_put_str(v, INBOX_TAG(effect_record, event), w->event.view);
+    inbox_put_str(v, INBOX_TAG(effect_record, assigned), str_view(w->assigned.p, w->assigned.n));
     range_out_effect(st->out, buf_str(v));
 }
 

@@ -117,6 +117,7 @@ static void publish_will(struct stores *s, unsigned loop, const struct inbox_eff
                                .msg = &msg,
                                .id = e->will_id,
                                .alive_hlc = e->alive_hlc,
+                               .assigned = e->assigned,
                                .event = e->event};
     if (e->event.n > 0)
         will.presence = e->message;

@@ -291,8 +291,7 @@ bool stores_exchange_member(struct str assigned, uint64_t group, struct stores_r
     if (!inbox_reply_member(assigned, group, &member))
         return false;
 
-    *out = (struct stores_receiver){
-        .client = member.client, .incarnation = member.incarnation, .qos = 2, .options = 2};
+    *out = (struct stores_receiver){.client = member.client, .incarnation = member.incarnation};
     return true;
 }
 

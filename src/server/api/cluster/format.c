@@ -37,19 +37,18 @@ void api_format(struct api_request *req)
     api_reply_json(req, &b);
 }
 
-/* Returns false after it has answered. A node that has not joined cannot tell the others. */
+/* Returns false after it has answered. A node that has not joined may not know the hold that it should end. */
 static bool change_hold(struct api_request *req, bool is_held)
 {
     const struct api_conf *c = &req->api->conf;
-    if (c->cluster_view && !cluster_is_joined(c->cluster_view)) {
+    if (!is_held && c->cluster_view && !cluster_is_joined(c->cluster_view)) {
         api_reply_text(req, 503, "this node has not joined its cluster");
         return false;
     }
 
     int r = c->hold_format(c->arg, is_held);
     if (r == -EALREADY)
-        api_reply_text(req, 409,
-                       "too late: no node needs the old data format, so the switch has begun");
+        api_reply_text(req, 409, "too late: the switch to the new data format has begun");
     else if (r != 0)
         api_reply_text(req, 500,
                        "the file HOLD_FORMAT in the data directory cannot be changed: see the log");
@@ -81,7 +80,7 @@ void api_format_release(struct api_request *req)
 
     bool is_newest = req->api->conf.data_format->in_use == FORMAT_NEWEST;
     api_reply_text(req, 200,
-                   is_newest
-                       ? "the data format is not held"
-                       : "the data format is released: it switches when all nodes are upgraded");
+                   is_newest ? "the data format is not held"
+                             : "the data format is released: it switches when all nodes are "
+                               "upgraded, unless one of them brings a file HOLD_FORMAT");
 }

@@ -248,22 +248,16 @@ int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
     return r;
 }
 
-int node_cluster_survey(const struct node_conf *c, const struct uuid *self,
+int node_cluster_survey(const struct node_conf *c, struct cluster_survey *survey,
                         char error[NODE_ERROR_MAX])
 {
     struct cluster_settings s;
-    struct cluster_older_node older;
     struct buf path = {0};
     buf_printf(&path, "%s/" CLUSTER_SUBDIR "%c", c->data_dir, 0);
     int r = cluster_settings_open(c, &(struct uuid){0}, &s, error);
     s.conf.data_path = c->data_dir[0] ? buf_str(&path).p : NULL;
-    if (r == 0 && cluster_survey_finds_older(&s.conf, self, &older)) {
-        snprintf(error, NODE_ERROR_MAX,
-                 "this version needs a cluster of 0.3.0 in data format 6, but node %s (version %s) "
-                 "uses an older format. Nothing was changed. " CLUSTER_OLDER_ADVICE,
-                 older.address, older.release);
-        r = NODE_E_DATA;
-    }
+    if (r == 0)
+        cluster_survey_run(&s.conf, survey);
     cluster_settings_close(&s);
     buf_deinit(&path);
     return r;

@@ -37,7 +37,7 @@ bool node_founders_decide(struct str founders, struct str self, struct str fresh
                           struct buf *missing);
 
 /* format.c */
-/* Before the data directory is opened: NODE_E_DATA if the cluster is older than the previous release. A check of
+/* Before the data directory is opened: NODE_E_DATA if the cluster is too old for this node. A check of
  * the configuration, as opposed to a start, asks other nodes only if the directory exists. */
 must_use int node_format_check_cluster(const struct node_conf *c, bool is_start,
                                        char error[NODE_ERROR_MAX]);
@@ -47,12 +47,12 @@ void node_format_update(struct node *n, usec_t now);
 /* True if the switch is probably a moment away, so that the first clients should wait for it. */
 bool node_format_is_pending(const struct node *n, usec_t now);
 
-/* False if a switch has begun, or if nothing prevents it any more. */
-bool node_format_can_stay(const struct node *n);
+/* True from the first node that records the newest format until this node writes it. */
+bool node_format_is_switching(const struct node *n);
 
 /* format_hold.c */
-void node_format_hold_open(struct node *n);
-void node_format_hold_update(struct node *n);
+void node_format_hold_read_file(struct node *n);
+void node_format_hold_update(struct node *n, usec_t now);
 bool node_format_is_held(const void *node);
 int node_format_hold_set(void *node, bool is_held); /* api_conf.hold_format */
 
@@ -77,8 +77,8 @@ void node_data_keep_reserve(struct node *n, usec_t now);
 /* cluster.c: membership and links; opened before the stores. */
 must_use int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX]);
 must_use int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX]);
-/* As node_format_check_cluster, whatever the directory has. self: the node that owns it. */
-must_use int node_cluster_survey(const struct node_conf *c, const struct uuid *self,
+struct cluster_survey;
+must_use int node_cluster_survey(const struct node_conf *c, struct cluster_survey *survey,
                                  char error[NODE_ERROR_MAX]);
 /* On the reader: loads the gossip keys and the certificates. */
 must_use int node_cluster_reload_prepare(const struct node *n, struct node_reloading *job);

@@ -20,6 +20,7 @@
 
 #include "cluster/admin_state.h"
 #include "cluster/cluster.h"
+#include "cluster/survey.h"
 #include "engine/dir.h"
 #include "net/worker.h"
 #include "node/clients/clients_priv.h"
@@ -53,7 +54,7 @@ static void record_on_worker(struct net_worker_job *job)
 static void record_done(struct net_worker_job *job)
 {
     struct node *n = container_of(job, struct node, format.job);
-    n->format.is_busy = false;
+    n->format.is_busy = n->format.is_recording = false;
     if (job->is_cancelled || n->is_freeing)
         return;
     if (n->format.result == 0) {
@@ -67,11 +68,32 @@ static void record_done(struct net_worker_job *job)
 
 static void record(struct node *n)
 {
+    struct node_format *f = &n->format;
     if (n->dir)
-        n->format.is_busy = net_worker_push(n->worker, n->loop[0], &n->format.job, record_on_worker,
-                                            record_done) == 0;
+        f->is_busy = f->is_recording =
+            net_worker_push(n->worker, n->loop[0], &f->job, record_on_worker, record_done) == 0;
     else
         set_recorded(n);
+}
+
+/* The operator may have created the file of a hold while this node ran. */
+static void record_unless_held(struct node *n)
+{
+    if (!node_format_is_held(n))
+        node_format_hold_read_file(n);
+    if (!node_format_is_held(n))
+        record(n);
+}
+
+/* A node that has founded a cluster of its own brings the newest format into one that is held. It writes
+ * that format, so the others must follow. */
+static void record_after_other_node(struct node *n)
+{
+    if (node_format_is_held(n))
+        log_line(n->log, LOG_LEVEL_WARN, "node.format",
+                 "another node has data format %u already: the hold ends, and no node can go back",
+                 FORMAT_NEWEST);
+    record(n);
 }
 
 /* True if this node may run an older version and may still take part in the cluster. */
@@ -109,8 +131,8 @@ static void on_range(void *arg, const struct kv_range_status *r)
         check_node(n, &m->uuid);
     n->format.is_busy = false;
     n->format.state.awaited_node = n->format.found;
-    if (uuid_is_zero(&n->format.found) && kv_is_ready(n->kv) && !node_format_is_held(n))
-        record(n);
+    if (uuid_is_zero(&n->format.found) && kv_is_ready(n->kv))
+        record_unless_held(n);
 }
 
 /* Counts the live members that have recorded the newest format. */
@@ -127,8 +149,7 @@ static void begin_switch_if_possible(struct node *n, usec_t now)
 {
     struct node_format *f = &n->format;
     if (!n->cluster_view) {
-        if (!node_format_is_held(n))
-            record(n);
+        record_unless_held(n);
         return;
     }
 
@@ -137,7 +158,7 @@ static void begin_switch_if_possible(struct node *n, usec_t now)
     if (knows_ranges && f->pending_until == 0)
         f->pending_until = usec_add(now, PENDING_USEC_MAX);
     if (recorded_count(v) > 0) {
-        record(n);
+        record_after_other_node(n);
     } else if (knows_ranges && !node_format_is_held(n)) {
         f->is_busy = true;
         f->found = (struct uuid){{0}};
@@ -146,21 +167,13 @@ static void begin_switch_if_possible(struct node *n, usec_t now)
     }
 }
 
-bool node_format_can_stay(const struct node *n)
+bool node_format_is_switching(const struct node *n)
 {
     const struct node_format *f = &n->format;
-    if (f->state.in_use == FORMAT_NEWEST || node_format_is_held(n))
-        return true;
-    if (!n->cluster_view || f->state.recorded == FORMAT_NEWEST)
+    if (f->state.in_use == FORMAT_NEWEST)
         return false;
-
-    const struct cluster_view *v = n->cluster_view[0];
-    bool is_prevented =
-        !uuid_is_zero(&f->state.awaited_node) && prevents_switch(v, &f->state.awaited_node);
-    const struct cluster_member *m;
-    for (size_t i = 0; (m = cluster_member_at(v, i)) != NULL; i++)
-        is_prevented = is_prevented || prevents_switch(v, &m->uuid);
-    return is_prevented && recorded_count(v) == 0;
+    return f->is_recording || f->state.recorded == FORMAT_NEWEST ||
+           (n->cluster_view && recorded_count(n->cluster_view[0]) > 0);
 }
 
 /* ---- step 2 ---- */
@@ -181,7 +194,7 @@ static void end_switch_if_possible(struct node *n)
 void node_format_update(struct node *n, usec_t now)
 {
     struct node_format *f = &n->format;
-    node_format_hold_update(n);
+    node_format_hold_update(n, now);
     if (f->state.in_use == FORMAT_NEWEST || f->is_busy || now < f->retry_at)
         return;
     if (f->state.recorded == FORMAT_NEWEST)
@@ -212,18 +225,43 @@ int node_format_check_cluster(const struct node_conf *c, bool is_start, char err
     if (r != 0 && r != -ENOENT)
         return 0;
 
-    if (found.format >= FORMAT_PREVIOUS || (found.format == 0 && !is_start))
+    /* A node that has run alone has switched alone. As a member, it would end the hold of its cluster. */
+    bool has_switched_alone = found.format == FORMAT_NEWEST && !found.has_cluster;
+    bool is_old_or_new = found.format < FORMAT_PREVIOUS && (found.format > 0 || is_start);
+    if (!has_switched_alone && !is_old_or_new)
         return 0;
-    return node_cluster_survey(c, &found.node, error);
+
+    struct cluster_survey survey = {.self = found.node};
+    r = node_cluster_survey(c, &survey, error);
+    if (r != 0 || !survey.has_answer)
+        return r;
+
+    if (survey.protocol_min < format_protocol(FORMAT_PREVIOUS)) {
+        snprintf(error, NODE_ERROR_MAX,
+                 "this version needs a cluster of 0.3.0 in data format 6, but node %s (version %s) "
+                 "uses an older format. Nothing was changed. " CLUSTER_OLDER_ADVICE,
+                 survey.address, survey.release);
+        return NODE_E_DATA;
+    }
+    if (has_switched_alone && survey.protocol_min < format_protocol(FORMAT_NEWEST)) {
+        snprintf(error, NODE_ERROR_MAX,
+                 "data_dir \"%.200s\" has data format %u from a run without a cluster, but node %s "
+                 "keeps format %u. Nothing was changed. Start with an empty directory, or complete "
+                 "the upgrade of the cluster and release its format first",
+                 c->data_dir, FORMAT_NEWEST, survey.address, FORMAT_PREVIOUS);
+        return NODE_E_DATA;
+    }
+    return 0;
 }
 
 int node_format_open(struct node *n, char error[NODE_ERROR_MAX])
 {
-    node_format_hold_open(n);
-
     enum format found = n->dir ? engine_dir_format(n->dir) : FORMAT_PREVIOUS;
+    n->format.state.recorded = found == FORMAT_NEWEST ? FORMAT_NEWEST : FORMAT_PREVIOUS;
+    node_format_hold_read_file(n);
+
     bool may_switch = !n->conf->cluster_enable && !node_format_is_held(n);
-    enum format format = may_switch || found == FORMAT_NEWEST ? FORMAT_NEWEST : FORMAT_PREVIOUS;
+    enum format format = may_switch ? FORMAT_NEWEST : n->format.state.recorded;
     int r = n->dir && format > found ? engine_dir_format_raise(n->dir, format) : 0;
     if (r) {
         snprintf(error, NODE_ERROR_MAX, "%.200s/FORMAT: %s", n->conf->data_dir,
@@ -231,6 +269,6 @@ int node_format_open(struct node *n, char error[NODE_ERROR_MAX])
         return node_outcome_from_errno(r);
     }
 
-    n->format.at_start = n->format.state.recorded = n->format.state.in_use = format;
+    n->format.state.recorded = n->format.state.in_use = format;
     return 0;
 }

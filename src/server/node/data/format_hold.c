@@ -6,7 +6,8 @@
  * a hold that has come too late does not hold the next one.
  *
  * A node without a cluster has the file HOLD_FORMAT instead. An operator can create that file before the
- * upgrade, when no node knows the command yet. A node of a cluster turns it into the row. */
+ * upgrade, when no node knows the command yet. A node of a cluster turns it into the row. The
+ * command takes the same way, because the file is on disk before its answer, and the row is not. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -15,6 +16,7 @@
 #include "node/data/data_priv.h"
 
 #define ROW_KEY STR("format.held")
+#define ROW_SAVE_USEC (2 * USEC_SEC) /* by then the row is on disk, and at the other nodes */
 
 static bool has_row(const struct node *n)
 {
@@ -41,50 +43,57 @@ static int file_set(struct node *n, bool is_held)
     return r;
 }
 
-void node_format_hold_open(struct node *n)
+void node_format_hold_read_file(struct node *n)
 {
-    n->format.has_hold_file = n->dir && engine_dir_has_hold(n->dir);
+    struct node_format *f = &n->format;
+    if (n->dir && f->hold_file_ends_at == 0 && engine_dir_has_hold(n->dir)) {
+        f->has_hold_file = true;
+        f->hold_file_format = f->state.recorded;
+    }
 }
 
 bool node_format_is_held(const void *node)
 {
     const struct node *n = node;
-    return n->format.has_hold_file || (n->cluster_view && has_row(n));
+    return !n->format.is_recording && (n->format.has_hold_file || (n->cluster_view && has_row(n)));
 }
 
-/* The file stays until the row is visible, so that a restart in between does not end the hold. */
-void node_format_hold_update(struct node *n)
+void node_format_hold_update(struct node *n, usec_t now)
 {
-    if (!n->format.has_hold_file || !n->cluster_view || !cluster_is_joined(n->cluster_view[0]))
+    struct node_format *f = &n->format;
+    if (f->hold_file_ends_at != 0 && now >= f->hold_file_ends_at) {
+        (void)file_set(n, /*is_held=*/false);
+        f->hold_file_ends_at = 0;
+    }
+    if (!f->has_hold_file || !n->cluster_view || !cluster_is_joined(n->cluster_view[0]))
         return;
 
     /* The cluster may have switched while this node was down. The file was meant for the former format. */
-    bool has_followed_switch = n->format.state.recorded > n->format.at_start;
-    if (!has_followed_switch && !has_row(n)) {
+    bool has_followed_switch = f->state.recorded > f->hold_file_format;
+    if (has_followed_switch || has_row(n)) {
+        f->has_hold_file = false;
+        f->hold_file_ends_at = usec_add(now, ROW_SAVE_USEC);
+    } else {
         row_put(n);
-        return;
     }
-
-    (void)file_set(n, /*is_held=*/false);
-    n->format.has_hold_file = false;
 }
 
 int node_format_hold_set(void *node, bool is_held)
 {
     struct node *n = node;
     struct node_format *f = &n->format;
-    if (is_held && !node_format_can_stay(n))
+    if (is_held && node_format_is_switching(n))
         return -EALREADY;
 
-    if (!n->cluster_view || f->has_hold_file) {
-        int r = file_set(n, is_held);
-        if (r)
-            return r;
-        f->has_hold_file = is_held;
-    }
+    int r = file_set(n, is_held);
+    if (r)
+        return r;
+    f->has_hold_file = is_held;
+    f->hold_file_format = f->state.recorded;
+    f->hold_file_ends_at = 0;
 
     if (n->cluster_view && is_held)
-        row_put(n);
+        node_format_hold_update(n, net_loop_now(n->loop[0]));
     else if (n->cluster_view)
         cluster_row_del(n->cluster_view[0], CLUSTER_SPACE_SETTING, ROW_KEY);
     return 0;

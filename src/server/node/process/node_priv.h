@@ -32,8 +32,11 @@ struct node_format {
     bool is_busy;              /* the job runs, or the ranges are being checked */
     struct uuid found;         /* during that check: a node that prevents the switch */
     usec_t retry_at, pending_until;
-    enum format at_start;
-    bool has_hold_file; /* data/format_hold.c */
+    bool is_recording; /* the job runs */
+    /* data/format_hold.c */
+    bool has_hold_file;
+    enum format hold_file_format; /* that it holds */
+    usec_t hold_file_ends_at;     /* not 0: the row has replaced the file, which is deleted then */
 };
 
 /* The last measurement for custom balancers (data/balancer.c). */
