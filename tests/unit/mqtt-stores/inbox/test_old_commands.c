@@ -106,6 +106,8 @@ START_TEST(shared_member_of_an_exchange_is_fixed)
 }
 END_TEST
 
+#define PERSISTENT_MEMBER "\2\1\1\1\1\1\1\1\1one"
+
 START_TEST(shared_member_of_a_will_is_fixed)
 {
     struct fixture w;
@@ -125,6 +127,19 @@ START_TEST(shared_member_of_a_will_is_fixed)
         s.member = STR("two");
         replica_reload(&w.r);
     }
+
+    s.group = 8;
+    s.member = STR(PERSISTENT_MEMBER);
+    old_assign_put(&w.command, &s);
+    ck_assert_uint_eq(apply(&w), INBOX_OK);
+    w.ms += INBOX_WILL_RETRY_MS;
+    w.command.n = 0;
+    (void)w.r.ops->tick(w.r.m, now(&w), &w.command);
+    apply(&w);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    struct inbox_receiver member;
+    ck_assert(inbox_reply_member(e.assigned, 8, &member) && str_eq(member.client, STR("one")));
+
     inbox_command_will_done(&w.command, ref.tenant, ref.client, s.exchange);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     old_assign_put(&w.command, &s);
@@ -132,8 +147,6 @@ START_TEST(shared_member_of_a_will_is_fixed)
     fixture_close(&w);
 }
 END_TEST
-
-#define PERSISTENT_MEMBER "\2\1\1\1\1\1\1\1\1one"
 
 START_TEST(repeated_exchange_names_the_groups_that_have_a_member)
 {
