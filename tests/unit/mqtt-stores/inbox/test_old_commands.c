@@ -1,5 +1,6 @@
 /* Commands that only earlier releases wrote must have the same results as in those releases.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/hlc.h"
 #include "base/hash.h"
 #include "base/rng.h"
 #include "unit/mqtt-stores/inbox/group_unit.h"
@@ -134,7 +135,7 @@ START_TEST(shared_member_of_a_will_is_fixed)
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     w.ms += INBOX_WILL_RETRY_MS;
     w.command.n = 0;
-    (void)w.r.ops->tick(w.r.m, now(&w), &w.command);
+    (void)w.r.ops->tick(w.r.m, hlc_of_ms(w.ms), &w.command);
     apply(&w);
     ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     struct inbox_receiver member;
