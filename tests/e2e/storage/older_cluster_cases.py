@@ -40,8 +40,9 @@ def run(*argv, **env):
 
 
 def before_installation(n):
-    """Runs the script of the packages as on the host of this node."""
-    return run("sh", os.path.join(TOP, "debian/bilrost.preinst"), "upgrade", BILROST_API="unix:%s/api.sock" % n.dir,
+    """Runs the first script of the RPM package as on the host of this node."""
+    script = pathlib.Path(TOP, "rpm/bilrost.spec.in").read_text().split("\n%pre\n")[1].split("\n%")[0]
+    return run("sh", "-c", script, BILROST_API="unix:%s/api.sock" % n.dir,
                PATH=os.path.dirname(n.args.broker) + ":" + os.environ["PATH"])
 
 
