@@ -1,6 +1,7 @@
 """Stores split by themselves, and work with hundreds of ranges.  SPDX-License-Identifier: Apache-2.0"""
 import json
 import os
+import pathlib
 import subprocess
 
 from api import api_get, api_node
@@ -13,7 +14,7 @@ from load import lossless_load
 from paths import BENCH
 from queues import resume
 from releases import THIRD, ctl_of, old_cluster, release, upgrade_stopped, wait_switched
-from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry, until
 
 SLOW = slow("full load, and hundreds of ranges", "alone")
 
@@ -47,6 +48,8 @@ def test_sharding_respects_the_rules_of_an_operator(w):
     nodes, ports = old_cluster(w, commit=THIRD)
     checked_output(ctl_of(release(THIRD), nodes[0], "balancer", "rules", "inbox.store", "RangeSplitBalancer",
                           '{"maxBytesPerRange": 10000000000}'))
+    for n in nodes:  # the answer comes before the rule is on a disk
+        until(lambda: b"10000000000" in pathlib.Path(n.dir, "data/cluster/shared.rows").read_bytes())
     upgrade(w, nodes, ports)
     run_load(nodes)
     assert range_count(ports[0]) == 1
