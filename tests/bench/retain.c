@@ -66,8 +66,9 @@ int main(void)
                                      .payload = str_of(payload),
                                      .expiry_sec = UINT32_MAX};
         b.n = 0;
-        retain_command_begin(&b);
-        retain_command_set(&b, STR("tenant"), &msg, 0, 0);
+        retain_command_put(&b,
+                           &(struct retain_put){
+                               .tenant = STR("tenant"), .message = msg, .claim = 1, .counter = i});
         range_out_reset(&out);
         ops->apply(
             m,

@@ -112,6 +112,9 @@ static void check_output(struct world *w)
         } else if (fx->type == SESSION_FX_RELEASE) {
             r.packet_id = fx->release.packet_id;
             add_request(w, r);
+        } else if (fx->type == SESSION_FX_UNDELIVERED) {
+            codec_msg_unref(fx->undelivered.msg);
+            mem_free(fx->undelivered.sub_id);
         } else if (fx->type == SESSION_FX_END) {
             w->has_ended = true;
             must(i + 1 == w->out.effect_count);

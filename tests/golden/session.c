@@ -116,8 +116,8 @@ static void put_attach(struct buf *t, const struct session_attach *a)
 static void put_effect(struct buf *t, const struct session_effect *fx)
 {
     static const char *const name[] = {
-        "AUTHENTICATE", "AUTH",   "ATTACH",     "CONNECTED", "PUBLISH", "RELEASE", "SUBSCRIBE",
-        "UNSUBSCRIBE",  "COMMIT", "LEASE_DONE", "RESUME",    "NOTE",    "END"};
+        "AUTHENTICATE", "AUTH",   "ATTACH",      "CONNECTED",  "PUBLISH", "RELEASE", "SUBSCRIBE",
+        "UNSUBSCRIBE",  "COMMIT", "UNDELIVERED", "LEASE_DONE", "RESUME",  "NOTE",    "END"};
     static const char *const note[] = {
         "INVALID_TOPIC", "DISCARDED_TOPIC",   "INVALID_TOPIC_FILTER",   "OVERSIZE_PACKET_DROPPED",
         "STALLED",       "TOO_LARGE_PAYLOAD", "TOO_LARGE_SUBSCRIPTION", "THROTTLED"};
@@ -166,6 +166,11 @@ static void put_effect(struct buf *t, const struct session_effect *fx)
         break;
     case SESSION_FX_END:
         put_end(t, &fx->end);
+        break;
+    case SESSION_FX_UNDELIVERED:
+        put_msg(t, fx->undelivered.msg);
+        codec_msg_unref(fx->undelivered.msg);
+        mem_free(fx->undelivered.sub_id);
         break;
     case SESSION_FX_COMMIT:
     case SESSION_FX_LEASE_DONE: /* no scenario has a lease */

@@ -167,7 +167,6 @@ void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal 
                                           .is_expendable = p->is_expendable,
                                           .may_have_run =
                                               c->replacement.batch && c->replacement.may_have_run,
-                                          .must_be_prompt = p->must_be_prompt,
                                           .cancel_group = p->cancel_group,
                                           .local_term = p->local_term,
                                           .cb = cb,
@@ -204,26 +203,24 @@ static void queue_in_order(struct kv_client *c, struct kv_client_batch *b)
     kv_client_schedule_tick(c, KV_CLIENT_RETRY_USEC);
 }
 
-/* This loop should have run at `due`. After a hang, all existing batches count as late. */
+/* This loop should have run at `due`. After a hang, the existing batches get no grace time. */
 static void detect_hang(struct kv_client *c, usec_t due, usec_t now)
 {
     if (contact_is_hang(due, now))
         c->hang_order = c->order_last;
 }
 
-/* True if this call of the batch must not be sent any more: it is must_be_prompt and from before a
- * hang of the process, or its local_term is over. */
+/* True if this call of the batch must not be sent any more, as its local_term is over. */
 static bool is_late(const struct kv_client *c, const struct kv_client_batch *b, uint32_t i)
 {
     struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
-    return p.cb && ((p.must_be_prompt && b->order <= c->hang_order) ||
-                    (p.local_term != 0 && !kv_client_route_is_local_term(c, p.key, p.local_term)));
+    return p.cb && p.local_term != 0 && !kv_client_route_is_local_term(c, p.key, p.local_term);
 }
 
 static bool has_late_calls(const struct kv_client *c, const struct kv_client_batch *b)
 {
-    bool found = false, may_have = b->has_local_term || b->order <= c->hang_order;
-    for (uint32_t i = 0; may_have && i < b->sent.count && !found; i++)
+    bool found = false;
+    for (uint32_t i = 0; b->has_local_term && i < b->sent.count && !found; i++)
         found = is_late(c, b, i);
     return found;
 }

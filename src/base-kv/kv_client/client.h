@@ -62,12 +62,9 @@ struct kv_proposal {
      * meantime, the command ends with OUTCOME_E_CROSS_RANGE. Commands that its callback proposes instead
      * take its place in the order. */
     struct str last;
-    /* The command must not be sent, or sent again, after this process did not run for a while, as
-     * other nodes may have taken over in the meantime. It then ends with OUTCOME_E_LATE. Commands
-     * that its callback proposes instead take its place in the order. */
-    bool must_be_prompt;
     /* Not 0: the command is valid only while this node leads the range in this term. After that it
-     * is not sent any more, and ends with OUTCOME_E_LATE. */
+     * is not sent any more, and ends with OUTCOME_E_LATE. Commands that its callback proposes instead
+     * take its place in the order. */
     uint64_t local_term;
     /* The command is rather lost than executed twice or out of order. */
     bool is_expendable;

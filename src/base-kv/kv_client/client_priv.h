@@ -77,7 +77,7 @@ struct kv_client_call {
     usec_t deadline, grace;
     bool is_repeatable; /* may be repeated even if it was perhaps executed */
     bool may_have_run;  /* an earlier attempt may have been executed */
-    bool must_be_prompt, is_expendable;
+    bool is_expendable;
     uint64_t cancel_group, local_term;
     kv_reply_cb *cb; /* NULL: answered */
     void *arg;
@@ -87,7 +87,7 @@ struct kv_client_call {
 struct kv_client_proposal {
     struct str key, last, command;
     usec_t deadline, grace, patience;
-    bool is_repeatable, may_have_run, must_be_prompt, is_expendable;
+    bool is_repeatable, may_have_run, is_expendable;
     uint64_t cancel_group, local_term;
     kv_reply_cb *cb;
     void *arg;

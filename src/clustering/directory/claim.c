@@ -26,12 +26,13 @@ struct caller {
     directory_done *done;
     directory_found *found; /* set instead of `done` by directory_find */
     void *arg;
+    usec_t age; /* of the connection, when its claim began */
 };
 
 /* Each connection keeps one, so the fields that it needs only for a moment are separate. */
 struct claim {
     uint64_t conn_id;
-    uint64_t number; /* the time of the claim, then as given by its registrar */
+    uint64_t number; /* the time of the CONNECT, then as given by its registrar */
     usec_t deadline;
     struct directory_owner registrar; /* node, epoch and loop where it is registered */
     struct caller *caller;            /* NULL: granted */
@@ -132,7 +133,9 @@ static struct directory_message claim_message(const struct directory_loop *d,
 usec_t directory_claim_waited(const struct directory_loop *d, uint64_t conn_id)
 {
     usec_t began_at = directory_deadline(d, conn_id) - d->directory->conf.connect_usec;
-    return usec_until(began_at, net_loop_now(d->net));
+    const struct claim *claim = claim_find(d, conn_id);
+    usec_t age = claim != NULL && claim->caller != NULL ? claim->caller->age : 0;
+    return age + usec_until(began_at, net_loop_now(d->net));
 }
 
 /* Sends the CLAIM to the registrar. requested_at: `value` of the REPEAT_CLAIM that it answers, or
@@ -420,16 +423,17 @@ void directory_claims_move(struct directory_loop *d)
 
 /* ---- functions of directory.h ---- */
 
-/* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
 void directory_claim(struct directory_loop *d, struct str tenant, struct str client,
-                     uint64_t conn_id, bool is_closed, directory_done *done, void *arg)
+                     const struct directory_claimant *who, directory_done *done, void *arg)
 {
     /* A CONNECT may be read in the last turns of a node, and the answer would outlive its connection. */
     if (d->is_stopped)
         return;
 
-    struct claim *claim = claim_new(d, tenant, client, conn_id);
-    claim->is_closed = is_closed;
+    struct claim *claim = claim_new(d, tenant, client, who->conn_id);
+    claim->number -= usec_min(hlc_of_ms(who->age / USEC_MSEC), claim->number - 1);
+    claim->is_closed = who->is_closed;
+    claim->caller->age = who->age;
     claim->caller->done = done;
     claim->caller->arg = arg;
     send_claim_request(d, claim, 0);

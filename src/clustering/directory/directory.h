@@ -70,15 +70,22 @@ struct directory_loop *directory_loop_get(struct directory *dir, unsigned loop);
 
 typedef void directory_done(void *arg, enum outcome outcome);
 
-/* Makes `conn_id` on this loop the only owner of (tenant, client) in the cluster. A previous owner
+struct directory_claimant {
+    uint64_t conn_id;
+    /* How long ago its CONNECT has arrived. The client may have given up and connected elsewhere since, and
+     * that connection stays. */
+    usec_t age;
+    /* The client has already closed this connection. An owner is then not told to disconnect, as it may be a
+     * newer connection; done(OK) is called when there is no owner. */
+    bool is_closed;
+};
+
+/* Makes a connection of this loop the only owner of (tenant, client) in the cluster. A previous owner
  * is told to disconnect. done(OK) is called when it has confirmed, or when its node is dead.
  * E_CONFLICT: a newer claim won. E_UNAVAILABLE: the previous owner did not confirm in time. Do not
- * release a claim that failed.
- *
- * is_closed: the client has already closed this connection. An owner is then not told to
- * disconnect, as it may be a newer connection; done(OK) is called when there is no owner. */
+ * release a claim that failed. */
 void directory_claim(struct directory_loop *d, struct str tenant, struct str client,
-                     uint64_t conn_id, bool is_closed, directory_done *done, void *arg);
+                     const struct directory_claimant *who, directory_done *done, void *arg);
 
 /* Gives up the claim. Call it when the session of this conn_id has ended and sends nothing more. */
 void directory_release(struct directory_loop *d, struct str tenant, struct str client,

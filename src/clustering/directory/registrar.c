@@ -23,6 +23,9 @@
 #include "cluster/cluster.h"
 #include "directory/directory_priv.h"
 
+/* A claim that has waited for less counts from its arrival here. Its way takes the rest of CONTACT_CLOCK_ERROR_USEC. */
+#define PROMPT_USEC (CONTACT_CLOCK_ERROR_USEC * 4 / 5)
+
 /* A KILL that is answered when the entry is freed. */
 struct kill_request {
     struct kill_request *next;
@@ -214,21 +217,19 @@ static bool is_superseded(const struct entry *e, const struct directory_message 
            (m->token != 0 && m->token < e->takeover_at);
 }
 
-/* Numbers a CLAIM by its arrival, but at most CONTACT_CLOCK_ERROR_USEC after it began. Its client
- * may have connected elsewhere while it waited for a registrar. */
+/* Numbers a CLAIM by its arrival, but at most CONTACT_CLOCK_ERROR_USEC after that of its CONNECT. Its client
+ * may have connected elsewhere while it waited at a node that hung, at a throttle, or for a registrar. */
 static uint64_t number_of_claim(struct directory_loop *d, const struct directory_message *m)
 {
     uint64_t now = directory_number_next(d);
-    usec_t late =
-        usec_min(usec_until(CONTACT_CLOCK_ERROR_USEC, m->waited), d->directory->conf.connect_usec);
-    uint64_t back = hlc_of_ms(late / USEC_MSEC);
+    uint64_t back = hlc_of_ms(usec_until(PROMPT_USEC, m->waited) / USEC_MSEC);
     return back == 0 || (now > back && now - back > m->owner.number) ? now - back : m->owner.number;
 }
 
 /* Tells whether a claim that has waited began before the owner or an open waiting connection. */
 static bool is_overtaken(const struct entry *e, const struct directory_message *m)
 {
-    return m->waited > CONTACT_CLOCK_ERROR_USEC && !is_waiting(e, &m->owner) &&
+    return m->waited > PROMPT_USEC && !is_waiting(e, &m->owner) &&
            (is_later(&e->owner, &m->owner) ||
             (e->waiting != NULL && !e->is_waiting_closed && is_later(e->waiting, &m->owner)));
 }

@@ -25,7 +25,7 @@ enum outcome {
 
     OUTCOME_E_UNAVAILABLE, /* no answer before the deadline */
     OUTCOME_E_CROSS_RANGE, /* only with kv_proposal.last: the keys are now in different ranges */
-    OUTCOME_E_LATE,        /* only with kv_proposal.must_be_prompt or local_term */
+    OUTCOME_E_LATE,        /* only with kv_proposal.local_term */
     OUTCOME_E_NO_SESSION,  /* the session does not exist, or has another incarnation */
     OUTCOME_E_LIMIT,       /* a limit of the tenant */
     OUTCOME_E_EXISTS,      /* the item existed already */

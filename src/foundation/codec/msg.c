@@ -23,6 +23,8 @@ enum tag {
     TAG_USER = 10,
     TAG_ADDRESS = 11,
     TAG_LOGIN = 12,
+    TAG_VERSION = 13,
+    TAG_CLAIM = 14,
 };
 
 enum flag {
@@ -148,6 +150,7 @@ void codec_msg_encode(struct buf *b, const struct codec_msg *m)
     codec_record_opt_u64(b, TAG_HLC, m->hlc);
     codec_record_opt_u64(b, TAG_INCARNATION, m->incarnation);
     codec_record_opt_u64(b, TAG_EXCHANGE, m->exchange);
+    codec_record_opt_u64(b, TAG_VERSION, m->version);
     codec_record_opt_u64(b, TAG_EXPIRY, m->has_expiry ? (uint64_t)m->expiry_sec + 1 : 0);
     codec_record_opt_u64(b, TAG_FLAGS,
                          m->qos | (m->is_retain ? FLAG_RETAIN : 0u) |
@@ -160,6 +163,7 @@ void codec_msg_encode_origin(struct buf *b, const struct codec_msg_origin *origi
     codec_record_opt_bytes(b, TAG_USER, origin->user);
     codec_record_opt_bytes(b, TAG_ADDRESS, origin->address);
     codec_record_opt_bytes(b, TAG_LOGIN, origin->login);
+    codec_record_opt_u64(b, TAG_CLAIM, origin->claim);
 }
 
 /* Reads one field.  Returns false when its value is invalid. */
@@ -187,6 +191,9 @@ static bool read_field(const struct codec_field *f, struct codec_msg *m)
     case TAG_EXCHANGE:
         m->exchange = f->u64;
         return !f->is_bytes;
+    case TAG_VERSION:
+        m->version = f->u64;
+        return !f->is_bytes;
     case TAG_EXPIRY:
         m->has_expiry = f->u64 > 0;
         m->expiry_sec = (uint32_t)(f->u64 - (f->u64 > 0));
@@ -201,6 +208,7 @@ static bool read_field(const struct codec_field *f, struct codec_msg *m)
     case TAG_USER:
     case TAG_ADDRESS:
     case TAG_LOGIN:
+    case TAG_CLAIM:
     default:
         return true; /* about the connection, or a field of a newer version */
     }
@@ -226,7 +234,7 @@ int codec_msg_decode(struct str record, struct codec_msg *out)
 
 struct codec_msg_origin codec_msg_decode_origin(struct str record)
 {
-    struct codec_msg_origin origin = {STR(""), STR(""), STR("")};
+    struct codec_msg_origin origin = {STR(""), STR(""), STR(""), 0};
     struct codec_cursor c = codec_cursor_of(record);
     struct codec_field f;
     uint8_t kind, version;
@@ -238,5 +246,7 @@ struct codec_msg_origin codec_msg_decode_origin(struct str record)
             origin.address = f.bytes;
         else if (f.is_bytes && f.tag == TAG_LOGIN)
             origin.login = f.bytes;
+        else if (!f.is_bytes && f.tag == TAG_CLAIM)
+            origin.claim = f.u64;
     return origin;
 }

@@ -30,6 +30,7 @@ struct codec_msg {
     /* of the publisher's persistent session; identifies duplicates together with `exchange` */
     uint64_t incarnation;
     uint64_t exchange;   /* number of the QoS 2 exchange of the publisher; 0: none */
+    uint64_t version;    /* with RETAIN: what the retain store has answered; 0: none */
     uint32_t expiry_sec; /* Message Expiry Interval, if has_expiry */
     bool has_expiry;
     uint8_t qos;           /* as published */
@@ -41,6 +42,12 @@ struct codec_msg {
     bool has_blob;         /* see codec_msg_is_interned */
     _Atomic uint32_t refs; /* 0: borrowed */
 };
+
+/* Orders the messages with RETAIN of one topic. Format 6 has no versions, and only the time remains. */
+static inline uint64_t codec_msg_version(const struct codec_msg *m)
+{
+    return m->version != 0 ? m->version : m->hlc;
+}
 
 /* Copies m to a kept message with refs 1. */
 struct codec_msg *codec_msg_dup(const struct codec_msg *m) must_use;
@@ -119,10 +126,10 @@ static inline bool codec_msg_is_lost(const struct codec_msg *m)
 /* Encodes a message as a record (codec/record.h) for disk and network. */
 void codec_msg_encode(struct buf *b, const struct codec_msg *m);
 
-/* Its length at most, also when it has got an exchange. */
+/* Its length at most, also when it has got an exchange and a version. */
 static inline size_t codec_msg_encoded_size_max(const struct codec_msg *m)
 {
-    enum { FIELDS_BYTES_MAX = 64 };
+    enum { FIELDS_BYTES_MAX = 75 };
     return FIELDS_BYTES_MAX + m->topic.n + m->payload.n + m->props.n + m->publisher.n;
 }
 
@@ -130,6 +137,7 @@ static inline size_t codec_msg_encoded_size_max(const struct codec_msg *m)
 struct codec_msg_origin {
     struct str user, address;
     struct str login; /* what the broker needs to check the rights of that connection again */
+    uint64_t claim;   /* its number in the directory; 0: unknown */
 };
 
 /* Appends the origin to an encoded message. codec_msg_decode skips it. */

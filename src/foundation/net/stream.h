@@ -205,6 +205,9 @@ uint64_t net_stream_read_total(const struct net_stream *s);
 /* When input last arrived, even a part of a message or of a TLS record.  WebSocket control frames
  * do not count.  0: never. */
 usec_t net_stream_input_at(const struct net_stream *s);
+/* How long ago this side has last sent bytes, or else the kernel has accepted the connection.  0 if the kernel
+ * does not tell. */
+usec_t net_stream_unanswered_usec(const struct net_stream *s);
 /* The last turn that had output for it; 0: none. */
 usec_t net_stream_output_at(const struct net_stream *s);
 uint64_t net_stream_written_total(const struct net_stream *s);

@@ -28,6 +28,7 @@
 #include "broker/client/refusal_priv.h"
 #include "broker/client/settings_update_priv.h"
 #include "broker/client/sick_priv.h"
+#include "broker/client/takeover_priv.h"
 #include "broker/core/slow_priv.h"
 #include "broker/core/visit_priv.h"
 #include "broker/deliver/deliver_priv.h"
@@ -35,14 +36,15 @@
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/output_priv.h"
 #include "broker/deliver/shed_priv.h"
+#include "broker/deliver/undelivered_priv.h"
 #include "broker/peer/arrivals_priv.h"
 #include "broker/peer/contact_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/peer/peer_priv.h"
 #include "broker/peer/reach_priv.h"
 #include "broker/publish/admission_priv.h"
-#include "broker/publish/held_publish_priv.h"
-#include "broker/publish/order_priv.h"
+#include "broker/publish/exchange_priv.h"
+#include "broker/publish/queue_priv.h"
 #include "broker/publish/room_priv.h"
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/sender_priv.h"
@@ -54,7 +56,6 @@
 #include "broker/report/trace_priv.h"
 #include "broker/route/lookup_priv.h"
 #include "broker/route/pending_priv.h"
-#include "net/pace.h"
 
 #define CLIENT_ID_MAX 65000 /* bytes; with the name of its tenant it is a key of the stores */
 /* May wait for one client before deliveries to it stop. */
@@ -74,6 +75,8 @@ static void host_deliver(void *arg, unsigned loop, uint64_t conn_id,
     struct broker_conn *c = broker_conn_find(&b->loop[loop], conn_id);
     if (c)
         broker_inbox_reader_deliver(c, d, count);
+    else
+        broker_undelivered_keep_pushed(&b->loop[loop], conn_id, d, count);
 }
 
 static void host_backlog(void *arg, unsigned loop, uint64_t conn_id, uint64_t next_seq)
@@ -82,19 +85,6 @@ static void host_backlog(void *arg, unsigned loop, uint64_t conn_id, uint64_t ne
     struct broker_conn *c = broker_conn_find(&b->loop[loop], conn_id);
     if (c)
         broker_inbox_reader_backlog(c, next_seq);
-}
-
-/* The client has closed this connection before it opened the next one. Its last packets are read in
- * this turn or at the next tick. A DISCONNECT among them discards the will, which a takeover would publish. */
-static bool is_closing_by_client(const struct broker_conn *c)
-{
-    return c->stream && !c->is_slowed && !c->is_waiting && net_stream_is_closed_by_peer(c->stream);
-}
-
-static void take_over(struct broker_conn *c)
-{
-    if (!is_closing_by_client(c))
-        broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_SESSION_TAKEN_OVER);
 }
 
 /* Callback of the stores: the session of this connection must end. */
@@ -107,13 +97,7 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
         return;
     switch (why) {
     case DIRECTORY_DISCONNECT_TAKEOVER:
-        /* Packets that arrived before the new connection may wait for the next turn, or the tick. */
-        if (broker_input_is_put_off(c) ||
-            (c->is_open && c->stream && net_stream_has_unread(c->stream) &&
-             net_pace_defer_to_tick(c->loop->net, &c->loop->tick)))
-            buf_put(&c->loop->taken_over, &conn_id, sizeof conn_id);
-        else
-            take_over(c);
+        broker_takeover_begin(c);
         break;
     case DIRECTORY_DISCONNECT_KILL:
         broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
@@ -174,19 +158,6 @@ const struct stores_host *broker_stores_host(struct broker *b)
 
 /* ---- loops ---- */
 
-static void loop_tick(void *arg)
-{
-    struct broker_loop *l = arg;
-    for (size_t at = 0; at < l->taken_over.n; at += sizeof(uint64_t)) {
-        uint64_t conn_id;
-        memcpy(&conn_id, l->taken_over.p + at, sizeof conn_id);
-        struct broker_conn *c = broker_conn_find(l, conn_id);
-        if (c && c->is_open)
-            take_over(c);
-    }
-    buf_deinit(&l->taken_over);
-}
-
 static void loop_turn_end(void *arg)
 {
     struct broker_loop *l = arg;
@@ -208,18 +179,18 @@ static void loop_init(struct broker *b, unsigned i)
     broker_subscribe_init(l);
     broker_peer_init(l);
     broker_forward_init(l);
-    broker_order_init(l);
+    broker_exchange_init(l);
     broker_unsent_init(l);
     broker_member_init(l);
     broker_pending_init(l);
     net_defer_init(&l->turn_end, loop_turn_end, l);
-    net_defer_init(&l->tick, loop_tick, l);
+    net_defer_init(&l->tick, broker_takeover_on_tick, l);
     broker_slow_init(l);
     broker_admission_init(l);
     broker_sender_init(l);
     broker_will_init(l);
     broker_rehash_init(l);
-    broker_held_publish_init(l);
+    broker_queue_init(l);
     broker_contact_init(l);
     broker_shed_init(l);
     broker_drain_init(l);
@@ -232,7 +203,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_loss_init(l);
     broker_failing_init(l);
     broker_deliver_init(l);
-    broker_loop_link_init(l, broker_deliver_from_loop);
+    broker_loop_link_init(l, broker_contact_receive_from_loop);
 }
 
 /* The end of a subscription reaches its home loop, so all loops do this before any is freed. */
@@ -251,7 +222,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_will_deinit(l);
     broker_sender_deinit(l);
     broker_admission_deinit(l);
-    broker_held_publish_deinit(l);
+    broker_queue_deinit(l);
     broker_lost_route_deinit(l);
     broker_trace_deinit(l);
     broker_rates_deinit(l);
@@ -266,7 +237,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_targets_deinit(l);
     broker_loop_link_deinit(l);
     broker_forward_deinit(l);
-    broker_order_deinit(l);
+    broker_exchange_deinit(l);
     broker_unsent_deinit(l);
     broker_pending_deinit(l);
     broker_peer_deinit(l);
@@ -368,7 +339,7 @@ struct broker *broker_free(struct broker *b)
     broker_intake_stop(b);
     b->sys = broker_sys_free(b->sys);
     for (unsigned i = 0; i < b->loop_count; i++) {
-        broker_order_stop(&b->loop[i]);
+        broker_queue_stop(&b->loop[i]);
         broker_subscribe_stop(&b->loop[i]);
     }
     broker_clients_stop(b);

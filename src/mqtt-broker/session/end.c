@@ -1,7 +1,7 @@
 /* The end of a session.
  *
  * 1. There is exactly one SESSION_FX_END per session, and it is the last effect.
- * 2. Queued messages are counted as dropped, and their charges are returned.
+ * 2. Queued messages are counted as dropped, unless the session goes on. Their charges are returned.
  * 3. DISCONNECT is sent only to MQTT 5.0 clients of open sessions, and CONNACK only to clients that
  *    wait for one.
  *
@@ -57,6 +57,8 @@ static void finish_session(struct session *s, struct session_out *out, struct se
     end.expiry_sec = s->expiry_sec;
     end.will_delay_sec = s->will_delay_sec < s->expiry_sec ? s->will_delay_sec : s->expiry_sec;
     s->state = SESSION_ST_ENDED;
+    if (s->flow != NULL && s->incarnation != 0 && s->expiry_sec > 0)
+        session_queue_return_qos0(s, out);
     session_outgoing_drop_queued(s, &out->counts);
     session_alias_free(s);
     save_refused_names(s, out, &end);

@@ -534,6 +534,17 @@ void session_outgoing_committed(struct session *s, struct session_out *out)
         request_commit(s, out);
 }
 
+/* Returns false if this message cannot be in flight. */
+static bool restore_up_to(struct session_flow *f, uint64_t seq)
+{
+    if (seq < f->head || seq - f->head >= PACKET_ID_COUNT - 1)
+        return false;
+
+    while (f->next <= seq)
+        phase_push(f, PHASE_UNSENT);
+    return true;
+}
+
 /* After a reconnect, repeats the outstanding PUBRELs [MQTT-4.4.0-1]. The inbox provides the
  * messages. */
 void session_outgoing_restore(struct session *s, const struct session_attached *a,
@@ -546,13 +557,13 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
     f->head = f->next = a->head_seq;
     f->restored_sent = a->sent_seq;
     f->progress_at = out->now;
+    for (size_t i = 0; i < a->done_count; i++)
+        if (restore_up_to(f, a->done_seq[i]))
+            *phase_at(f, a->done_seq[i]) = PHASE_DONE;
+
     for (size_t i = 0; i < a->rec_count; i++) {
         uint64_t seq = a->rec_seq[i];
-        if (seq < f->head || seq - f->head >= PACKET_ID_COUNT - 1)
-            continue;
-        while (f->next <= seq)
-            phase_push(f, PHASE_UNSENT);
-        if (*phase_at(f, seq) == PHASE_WAIT_PUBCOMP)
+        if (!restore_up_to(f, seq) || *phase_at(f, seq) == PHASE_WAIT_PUBCOMP)
             continue;
         *phase_at(f, seq) = PHASE_WAIT_PUBCOMP;
         f->inflight++;
@@ -560,6 +571,7 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
                         out);
     }
     f->restored_next = f->next;
+    advance_head(f);
 }
 
 /* ---- End ---- */

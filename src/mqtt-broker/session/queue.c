@@ -363,6 +363,20 @@ size_t session_queue_shed(struct session *s, struct session_out *out)
     return count;
 }
 
+void session_queue_return_qos0(struct session *s, struct session_out *out)
+{
+    for (const struct session_queued *queued;
+         (queued = session_queue_head(s->flow, /*is_qos0=*/true)) != NULL;) {
+        struct session_undelivered u = {.msg = codec_msg_ref(queued->msg),
+                                        .sub_id_count = queued->sub_id_count,
+                                        .is_retain = queued->is_retain};
+        if (u.sub_id_count > 0)
+            u.sub_id = mem_dup(session_queued_sub_ids(queued), u.sub_id_count * sizeof *u.sub_id);
+        session_effect_put(out, SESSION_FX_UNDELIVERED)->undelivered = u;
+        session_queue_pop(s, /*is_qos0=*/true);
+    }
+}
+
 void session_queue_drop_all(struct session *s, struct session_counts *counts)
 {
     const struct session_flow *f = s->flow;

@@ -75,10 +75,11 @@ enum session_effect_type {
     SESSION_FX_UNSUBSCRIBE, /* -> UNSUBSCRIBED */
     /* persistent session: call session_commit_take in this turn, or hurry the commit in progress */
     SESSION_FX_COMMIT,
-    SESSION_FX_LEASE_DONE, /* the client has acknowledged the message with this lease */
-    SESSION_FX_RESUME,     /* session_is_ready has become true: process the waiting bytes */
-    SESSION_FX_NOTE,       /* something to count or report */
-    SESSION_FX_END,        /* the last effect: write out->bytes, then close */
+    SESSION_FX_UNDELIVERED, /* before END: a queued message of QoS 0 of a session that goes on */
+    SESSION_FX_LEASE_DONE,  /* the client has acknowledged the message with this lease */
+    SESSION_FX_RESUME,      /* session_is_ready has become true: process the waiting bytes */
+    SESSION_FX_NOTE,        /* something to count or report */
+    SESSION_FX_END,         /* the last effect: write out->bytes, then close */
 };
 
 /* A message to route. The host sets msg.hlc, and may replace msg.publisher. */
@@ -161,6 +162,14 @@ enum session_note_type {
     SESSION_NOTE_THROTTLED, /* MsgPubPerSec was reached: reading pauses */
 };
 
+/* The host must release msg and free sub_id. */
+struct session_undelivered {
+    struct codec_msg *msg;
+    uint32_t *sub_id;
+    size_t sub_id_count;
+    bool is_retain; /* it would have been sent with RETAIN */
+};
+
 struct session_effect {
     enum session_effect_type type;
     union {
@@ -180,6 +189,7 @@ struct session_effect {
             bool is_session_present;
             uint16_t keep_alive_sec;
         } connected;
+        struct session_undelivered undelivered;
         struct session_end end;
         struct {
             void *lease;
@@ -301,6 +311,8 @@ struct session_attached {
     /* messages with a committed PUBREC, in its order: PUBREL must be sent */
     const uint64_t *rec_seq;
     size_t rec_count;
+    const uint64_t *done_seq; /* finished, although an earlier message is not */
+    size_t done_count;
     /* packet identifiers of incoming QoS 2 messages that are not released */
     const uint16_t *qos2_ids;
     size_t qos2_id_count;

@@ -350,6 +350,8 @@ const struct session_queued *session_queue_head(const struct session_flow *f, bo
 const struct session_queued *session_queue_next(const struct session_flow *f, bool has_window);
 void session_queue_pop(struct session *s, bool is_qos0);
 void session_queue_drop_all(struct session *s, struct session_counts *counts);
+/* Passes the messages of QoS 0 to the host, as SESSION_FX_UNDELIVERED. */
+void session_queue_return_qos0(struct session *s, struct session_out *out);
 
 /* ---- leased.c */
 static inline bool session_leased_has(const struct session_flow *f, uint16_t packet_id)

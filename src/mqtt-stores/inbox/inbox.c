@@ -140,17 +140,28 @@ static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, struct str fiel
 static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, struct str fields)
 {
     static void (*const handler[])(struct inbox_apply_ctx *, struct str) = {
-        [INBOX_K_ATTACH] = inbox_apply_attach,   [INBOX_K_DETACH] = inbox_apply_detach,
-        [INBOX_K_SUB] = inbox_apply_sub,         [INBOX_K_UNSUB] = inbox_apply_unsub,
-        [INBOX_K_REPLAY] = inbox_apply_replay,   [INBOX_K_COMMIT] = inbox_apply_commit,
-        [INBOX_K_RECEIVE] = inbox_apply_receive, [INBOX_K_ASSIGN] = inbox_legacy_apply_assign,
-        [INBOX_K_RELEASE] = inbox_apply_release, [INBOX_K_DELETE] = inbox_apply_delete,
-        [INBOX_K_JOIN] = inbox_apply_join,       [INBOX_K_PROGRESS] = inbox_apply_progress,
-        [INBOX_K_END_GROUP] = apply_end_group,   [INBOX_K_DECLARE] = inbox_apply_declare,
-        [INBOX_K_ROUTED] = inbox_apply_routed,   [INBOX_K_REMOVE] = inbox_apply_remove,
-        [INBOX_K_TRIM] = inbox_apply_trim,       [INBOX_K_REWIND] = inbox_apply_rewind,
-        [INBOX_K_PURGE] = apply_purge,           [INBOX_K_WILL_DONE] = inbox_apply_will_done,
+        [INBOX_K_ATTACH] = inbox_apply_attach,
+        [INBOX_K_DETACH] = inbox_apply_detach,
+        [INBOX_K_SUB] = inbox_apply_sub,
+        [INBOX_K_UNSUB] = inbox_apply_unsub,
+        [INBOX_K_REPLAY] = inbox_apply_replay,
+        [INBOX_K_COMMIT] = inbox_apply_commit,
+        [INBOX_K_RECEIVE] = inbox_apply_receive,
+        [INBOX_K_ASSIGN] = inbox_legacy_apply_assign,
+        [INBOX_K_RELEASE] = inbox_apply_release,
+        [INBOX_K_DELETE] = inbox_apply_delete,
+        [INBOX_K_JOIN] = inbox_apply_join,
+        [INBOX_K_PROGRESS] = inbox_apply_progress,
+        [INBOX_K_END_GROUP] = apply_end_group,
+        [INBOX_K_DECLARE] = inbox_apply_declare,
+        [INBOX_K_ROUTED] = inbox_apply_routed,
+        [INBOX_K_REMOVE] = inbox_apply_remove,
+        [INBOX_K_TRIM] = inbox_apply_trim,
+        [INBOX_K_REWIND] = inbox_apply_rewind,
+        [INBOX_K_PURGE] = apply_purge,
+        [INBOX_K_WILL_DONE] = inbox_apply_will_done,
         [INBOX_K_UNBIND] = inbox_apply_unbind,
+        [INBOX_K_INBOUND_ROUTED] = inbox_apply_inbound_routed,
     };
     if (kind == INBOX_K_INSERT)
         inbox_apply_insert(st);

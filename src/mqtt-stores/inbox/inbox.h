@@ -283,6 +283,9 @@ struct inbox_message {
     /* Not 0: queues remove the message so long after its insert. This is no point in time, as the clock
      * of a range may be ahead of the cluster. */
     uint64_t lifetime_ms;
+    /* Not 0: the attach_seq of the connection that has not sent it. A session with a later one refuses it, as
+     * that connection may have got later messages. Needs format 7. */
+    uint64_t returned_by;
     bool is_unrepeatable;  /* no queue refuses it: it is stored, or dropped and counted */
     bool is_never_dropped; /* each full named queue refuses it */
     bool has_copies; /* a receiver that is listed again gets another copy, which is no duplicate */
@@ -330,7 +333,17 @@ void inbox_command_commit(struct buf *out, const struct inbox_commit *c);
 
 /* Registers an inbound QoS 2 PUBLISH. The reply has the number of its exchange, which stays the
  * same for this packet identifier until PUBREL. */
-void inbox_command_receive(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id);
+struct inbox_packet {
+    uint16_t id;
+    /* Kept for a repetition of the PUBLISH: its place in the retain store. Not 0 needs format 7. */
+    uint64_t claim, counter;
+};
+void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
+                           const struct inbox_packet *packet);
+/* Marks exchanges as routed; needs format 7. inbox_exchanges_add builds their list. */
+void inbox_command_inbound_routed(struct buf *out, const struct inbox_ref *ref,
+                                  struct str exchanges);
+void inbox_exchanges_add(struct buf *list, uint16_t packet_id, uint64_t exchange);
 
 /* PUBREL was received. Returns INBOX_OK even when the packet identifier is unknown; see
  * reply.is_present. */
@@ -371,14 +384,16 @@ struct inbox_reply {
     uint64_t next;
     uint64_t qos0_acked;
     uint64_t qos0_next;
-    uint64_t sent;       /* attach: the value of the last detach; 0: unknown */
-    uint64_t exchange;   /* receive */
-    uint64_t dropped;    /* purge */
-    uint64_t floor;      /* receive, release: the lowest exchange without PUBREL */
-    uint64_t token;      /* attach: the later token that caused INBOX_E_CONFLICT */
-    uint64_t work_bytes; /* with INBOX_E_LATER: what the command would copy or delete */
-    uint64_t hlc;        /* sub, unsub: time of the command, which orders the routes */
-    uint8_t options;     /* unsub: of the removed subscription; sub: of the replaced one */
+    uint64_t sent;           /* attach: the value of the last detach; 0: unknown */
+    uint64_t exchange;       /* receive */
+    bool is_routed;          /* receive: an earlier connection has routed the message */
+    uint64_t claim, counter; /* receive, if is_present: those of the first command */
+    uint64_t dropped;        /* purge */
+    uint64_t floor;          /* receive, release: the lowest exchange without PUBREL */
+    uint64_t token;          /* attach: the later token that caused INBOX_E_CONFLICT */
+    uint64_t work_bytes;     /* with INBOX_E_LATER: what the command would copy or delete */
+    uint64_t hlc;            /* sub, unsub: time of the command, which orders the routes */
+    uint8_t options;         /* unsub: of the removed subscription; sub: of the replaced one */
     uint32_t sub_id;
     struct inbox_owner old; /* attach: the former owner; zero uuid: none */
     struct str phases; /* attach: phases of messages above acked; read with inbox_reply_phase */
@@ -548,6 +563,7 @@ struct inbox_state {
     uint64_t incarnation, attach_seq, created_hlc, detached_hlc; /* detached_hlc 0: attached */
     uint64_t acked, next, qos0_acked, qos0_next, bytes;
     uint64_t dropped; /* messages of QoS 1 and 2 that the queue has dropped */
+    uint64_t token;   /* of the last attach; 0 in lists, and from a node of 0.3.0 */
     uint32_t expiry_sec, limit, sub_count, received_count, will_delay_sec;
     uint32_t member_count; /* of the queue of a shared subscription: the connected ones */
     bool has_will, qos0_drop_oldest, is_bound;

@@ -638,6 +638,8 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
         return INBOX_E_NONE;
     if (is_duplicate(insert, s))
         return INBOX_E_DUPLICATE;
+    if (insert->fields.returned_by != 0 && insert->fields.returned_by != s->attach_seq)
+        return INBOX_E_NONE;
     if (inbox_legacy_skips_absent(&insert->fields) && s->owner_entry == NULL)
         return INBOX_E_AWAY;
 

@@ -90,6 +90,9 @@ static void load_inbound(struct inbox_session *s, const struct row_key *r, struc
     struct inbox_inbound *inbound =
         inbox_inbound_put(inbox_live_ensure(s), codec_cursor_u16(&c), exchange);
     inbox_assigned_set(&inbound->assigned, f.assigned);
+    inbound->is_routed = (f.flags & INBOX_FLAG_ROUTED) != 0;
+    inbound->claim = f.claim;
+    inbound->counter = f.counter;
     if (exchange >= s->exchange_next)
         s->exchange_next = exchange + 1;
 }

@@ -185,6 +185,7 @@ static int query_state(struct inbox_machine *m, struct str fields, struct buf *r
     v->n = 0;
     inbox_state_put(v, s, /*omits_filters=*/f.is_brief != 0);
     inbox_put_u64(v, INBOX_TAG(state_record, has_wills), has_wills);
+    inbox_put_u64(v, INBOX_TAG(state_record, token), s->token);
     if (s->will && !f.is_brief) { /* not in lists, because it may be large */
         inbox_put_u64(v, INBOX_TAG(state_record, will_delay_sec), s->will->delay_sec);
         inbox_put_str(v, INBOX_TAG(state_record, will), str_view(s->will->message, s->will->len));
@@ -652,6 +653,7 @@ bool inbox_reply_state(struct str reply, struct inbox_state *out)
     if (c.bad || f.is_truncated || !inbox_state_decode(&f, out))
         return false;
     out->has_wills = f.has_wills != 0;
+    out->token = f.token;
     return true;
 }
 

@@ -60,6 +60,8 @@ static uint64_t hash_live(const struct inbox_session *s)
         const struct inbox_inbound *inbound = &l->inbound[i];
         sum += hash_bytes(inbound->assigned.p, inbound->assigned.n,
                           inbound->exchange << 16 ^ inbound->packet_id);
+        /* 0 in format 6, whose hashes 0.3.0 compares */
+        sum += inbound->exchange * (inbound->claim + 2 * inbound->counter + inbound->is_routed);
     }
     hash_mix(&h, sum + inbox_segments_hash(l->segments) + inbox_holds_sum(s).hash);
     return h;

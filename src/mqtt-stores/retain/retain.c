@@ -63,7 +63,7 @@ bool retain_machine_memory_next(const void *m, size_t *at, struct str *out_tenan
 
 /* ---- items ----------------------------------------------------------------------------------- */
 
-static struct retain_item *item_find(const struct retain_machine *m, struct str key)
+struct retain_item *retain_item_find(const struct retain_machine *m, struct str key)
 {
     struct skip_node *n = skip_find(&m->items, key);
     return n != NULL ? container_of(n, struct retain_item, node) : NULL;
@@ -71,7 +71,20 @@ static struct retain_item *item_find(const struct retain_machine *m, struct str 
 
 static uint64_t item_memory_bytes(const struct retain_item *item)
 {
-    return sizeof *item + item->node.key.n + retain_item_value(item).n;
+    return sizeof *item + item->node.key.n + usec_max(retain_item_value(item).n, item->order_len);
+}
+
+/* What a row counts for the limit of its tenant. Its order is left out, or a tenant at its limit could not
+ * replace the rows of an earlier release. */
+static uint64_t counted_bytes(uint64_t row_bytes, size_t order_len)
+{
+    enum { FIELD_HEAD_BYTES = 2 };
+    return row_bytes - (order_len > 0 ? order_len + FIELD_HEAD_BYTES : 0);
+}
+
+static uint64_t item_counted_bytes(const struct retain_item *item)
+{
+    return counted_bytes(item->bytes, item->order_len);
 }
 
 static void item_free(struct retain_machine *m, struct retain_item *item)
@@ -83,7 +96,7 @@ static void item_free(struct retain_machine *m, struct retain_item *item)
     m->count--;
     if (t != NULL) {
         t->topics--;
-        t->bytes -= item->bytes;
+        t->bytes -= item_counted_bytes(item);
         t->memory_bytes -= item_memory_bytes(item);
         tenant_free_if_empty(m, t);
     } else {
@@ -96,20 +109,20 @@ static void item_free(struct retain_machine *m, struct retain_item *item)
 static void item_set(struct retain_machine *m, struct str tenant, struct str key, struct str value,
                      const struct retain_message *msg)
 {
-    struct retain_item *old = item_find(m, key);
+    struct retain_item *old = retain_item_find(m, key);
     struct retain_tenant *t = msg->payload.n > 0 ? tenant_ensure(m, tenant) : NULL;
     if (t != NULL) { /* first, which keeps the tenant while the old item is dropped */
         t->topics++;
-        t->bytes += (uint32_t)(key.n + value.n);
+        t->bytes += counted_bytes((uint32_t)(key.n + value.n), msg->order.n);
     } else {
         m->tombstone_count++;
     }
     if (old != NULL)
         item_free(m, old);
     unsigned height = skip_height(&m->items);
-    size_t inline_len = value.n <= RETAIN_INLINE_MAX ? value.n : 0;
+    struct str kept = value.n <= RETAIN_INLINE_MAX ? value : msg->order;
     struct retain_item *item =
-        mem_new(sizeof *item + height * sizeof item->node.next[0] + key.n + inline_len);
+        mem_new(sizeof *item + height * sizeof item->node.next[0] + key.n + kept.n);
     char *text = (char *)(item->node.next + height);
     item->tenant = t;
     item->node.key = str_view(memcpy(text, key.p, key.n), key.n);
@@ -117,8 +130,10 @@ static void item_set(struct retain_machine *m, struct str tenant, struct str key
     item->hash = hash_str(value, hash_str(key, STATE_SEED));
     item->hlc = msg->hlc;
     item->bytes = (uint32_t)(key.n + value.n);
-    item->tenant_len = (uint32_t)tenant.n;
-    memcpy(text + key.n, value.p, inline_len);
+    item->tenant_len = tenant.n & 0xFFFFFFu;
+    item->order_len = (uint8_t)msg->order.n;
+    if (kept.n > 0)
+        memcpy(text + key.n, kept.p, kept.n);
     if (t != NULL)
         t->memory_bytes += item_memory_bytes(item);
     m->hash += item->hash;
@@ -137,40 +152,9 @@ static bool is_in_range(const struct retain_machine *m, struct str key)
 
 /* ---- applying -------------------------------------------------------------------------------- */
 
-struct set_op {
-    struct str tenant, topic, value;
-    uint64_t topic_max, byte_max;
-    uint64_t replaces_until;
-    bool leaves_tombstone;
-};
-
-static bool set_decode(struct str bytes, struct set_op *out)
-{
-    struct codec_cursor c = codec_cursor_of(bytes);
-    struct codec_field f;
-    *out = (struct set_op){.tenant = STR(""), .topic = STR(""), .value = STR("")};
-    while (codec_record_next(&c, &f)) {
-        if (f.tag == RETAIN_TAG_TENANT && f.is_bytes)
-            out->tenant = f.bytes;
-        else if (f.tag == RETAIN_TAG_TOPIC && f.is_bytes)
-            out->topic = f.bytes;
-        else if (f.tag == RETAIN_TAG_VALUE && f.is_bytes)
-            out->value = f.bytes;
-        else if (f.tag == RETAIN_TAG_TOPIC_MAX)
-            out->topic_max = f.u64;
-        else if (f.tag == RETAIN_TAG_BYTE_MAX)
-            out->byte_max = f.u64;
-        else if (f.tag == RETAIN_TAG_TOMBSTONE)
-            out->leaves_tombstone = f.u64 != 0;
-        else if (f.tag == RETAIN_TAG_REPLACES_UNTIL)
-            out->replaces_until = f.u64;
-    }
-    return !c.bad;
-}
-
 /* Tells whether the tenant would exceed its limits if a row of this size replaced `old` (NULL: a
  * new topic). */
-static bool is_over_limits(const struct retain_machine *m, const struct set_op *set,
+static bool is_over_limits(const struct retain_machine *m, const struct retain_put *set,
                            const struct retain_item *old, size_t bytes)
 {
     const struct retain_tenant *t = tenant_find(m, set->tenant);
@@ -179,7 +163,9 @@ static bool is_over_limits(const struct retain_machine *m, const struct set_op *
         old = NULL;
     if (set->topic_max != 0 && old == NULL && topics >= set->topic_max)
         return true;
-    return set->byte_max != 0 && used - (old != NULL ? old->bytes : 0) + bytes > set->byte_max;
+
+    uint64_t freed = old != NULL ? item_counted_bytes(old) : 0;
+    return set->byte_max != 0 && used - freed + bytes > set->byte_max;
 }
 
 /* Checks that a name is a valid topic. A name with a wildcard would be matched by the wrong
@@ -198,6 +184,7 @@ static void tombstone_put(struct retain_machine *m, struct str key,
     struct retain_message tombstone = {.payload = STR(""),
                                        .publisher = clear->publisher,
                                        .hlc = is_far_ahead ? hlc : clear->hlc,
+                                       .order = clear->order,
                                        .expiry_sec = RETAIN_TOMBSTONE_SEC};
     m->scratch.n = 0;
     retain_tombstone_encode(&m->scratch, &tombstone);
@@ -205,43 +192,62 @@ static void tombstone_put(struct retain_machine *m, struct str key,
     item_set(m, STR(""), key, buf_str(&m->scratch), &tombstone);
 }
 
-/* Stores or clears the retained message of one topic, unless the stored one is newer. Returns 0 or
- * an enum retain_outcome. */
-static uint8_t apply_set(struct retain_machine *m, const struct set_op *set, uint64_t hlc,
-                         struct range_out *out)
+uint8_t retain_key_check(const struct retain_machine *m, const struct retain_put *put,
+                         struct buf *out_key)
 {
-    struct retain_message msg;
-    bool has_nul = set->tenant.n > 0 && memchr(set->tenant.p, 0, set->tenant.n) != NULL;
-    if (!is_valid_topic(set->topic) || has_nul || !retain_value_decode(set->value, &msg))
+    bool has_nul = put->tenant.n > 0 && memchr(put->tenant.p, 0, put->tenant.n) != NULL;
+    if (!is_valid_topic(put->message.topic) || has_nul)
         return RETAIN_E_INVALID;
-    struct buf key = {0};
-    uint8_t result = 0;
-    retain_key(&key, set->tenant, set->topic);
-    struct retain_item *old = item_find(m, buf_str(&key));
+
+    retain_key(out_key, put->tenant, put->message.topic);
+    return is_in_range(m, buf_str(out_key)) ? 0 : RETAIN_E_MOVED;
+}
+
+uint8_t retain_row_write(struct retain_machine *m, struct str key, const struct retain_put *put,
+                         uint64_t hlc, struct range_out *out)
+{
+    struct retain_item *old = retain_item_find(m, key);
+    struct retain_message msg = put->message;
     if (msg.hlc == 0)
         msg.hlc = hlc;
+
+    if (msg.payload.n == 0) { /* [MQTT-3.3.1-10] */
+        if (put->leaves_tombstone && m->tombstone_count < RETAIN_TOMBSTONES_MAX) {
+            tombstone_put(m, key, &msg, hlc, out);
+        } else if (old != NULL) {
+            range_out_del(out, key);
+            item_free(m, old);
+        }
+        return 0;
+    }
+
     m->scratch.n = 0;
     retain_value_encode(&m->scratch, &msg);
     struct str value = buf_str(&m->scratch);
-    uint64_t replaces_until = set->replaces_until != 0 ? set->replaces_until : msg.hlc;
-    if (!is_in_range(m, buf_str(&key))) {
-        result = RETAIN_E_MOVED;
-    } else if (old != NULL && old->hlc > replaces_until) {
+    if (is_over_limits(m, put, old, counted_bytes(key.n + value.n, msg.order.n)))
+        return RETAIN_E_FULL;
+
+    range_out_put(out, key, value);
+    item_set(m, put->tenant, key, value, &msg);
+    return 0;
+}
+
+/* Stores or clears the retained message of one topic, unless the stored one is newer. Returns 0 or
+ * an enum retain_outcome. */
+static uint8_t apply_set(struct retain_machine *m, const struct retain_put *set, uint64_t hlc,
+                         struct range_out *out)
+{
+    uint64_t yields_after = set->yields_after;
+    if (yields_after == 0)
+        yields_after = set->message.hlc != 0 ? set->message.hlc : hlc;
+
+    struct buf key = {0};
+    uint8_t result = retain_key_check(m, set, &key);
+    const struct retain_item *old = result == 0 ? retain_item_find(m, buf_str(&key)) : NULL;
+    if (old != NULL && old->hlc > yields_after)
         result = RETAIN_E_OLD;
-    } else if (msg.payload.n == 0 && set->leaves_tombstone &&
-               m->tombstone_count < RETAIN_TOMBSTONES_MAX) {
-        tombstone_put(m, buf_str(&key), &msg, hlc, out);
-    } else if (msg.payload.n == 0) { /* [MQTT-3.3.1-10] */
-        if (old != NULL) {
-            range_out_del(out, buf_str(&key));
-            item_free(m, old);
-        }
-    } else if (is_over_limits(m, set, old, key.n + value.n)) {
-        result = RETAIN_E_FULL;
-    } else {
-        range_out_put(out, buf_str(&key), value);
-        item_set(m, set->tenant, buf_str(&key), value, &msg);
-    }
+    if (result == 0)
+        result = retain_row_write(m, buf_str(&key), set, hlc, out);
     buf_deinit(&key);
     return result;
 }
@@ -250,10 +256,10 @@ static uint8_t apply_set(struct retain_machine *m, const struct set_op *set, uin
 static bool are_sets_valid(struct codec_cursor c)
 {
     struct codec_field f;
-    struct set_op set;
+    struct retain_put set;
     bool ok = true;
     while (codec_record_next(&c, &f))
-        ok = ok && (f.tag != RETAIN_TAG_SET || (f.is_bytes && set_decode(f.bytes, &set)));
+        ok = ok && (f.tag != RETAIN_TAG_SET || (f.is_bytes && retain_put_decode(f.bytes, &set)));
     return ok && !c.bad;
 }
 
@@ -261,11 +267,11 @@ static void apply_sets(struct retain_machine *m, struct codec_cursor c, uint64_t
                        struct range_out *out)
 {
     struct codec_field f;
-    struct set_op set;
+    struct retain_put set;
     if (!are_sets_valid(c))
         return;
     while (codec_record_next(&c, &f))
-        if (f.tag == RETAIN_TAG_SET && set_decode(f.bytes, &set))
+        if (f.tag == RETAIN_TAG_SET && retain_put_decode(f.bytes, &set))
             buf_put_u8(&out->reply, apply_set(m, &set, hlc, out));
 }
 
@@ -299,7 +305,9 @@ static void machine_apply(void *arg, const struct range_apply *in, struct range_
     codec_record_head(&c, &kind, &version);
     if (c.bad || version != RETAIN_VERSION)
         return;
-    if (kind == RETAIN_KIND_SET)
+    if (kind == RETAIN_KIND_PUT)
+        retain_apply_put(m, str_view(c.p, codec_cursor_left(&c)), in->hlc, out);
+    else if (kind == RETAIN_KIND_SET)
         apply_sets(m, c, in->hlc, out);
     else if (kind == RETAIN_KIND_COLLECT)
         apply_collect(m, hlc_ms(in->hlc), out);
@@ -320,15 +328,22 @@ static void query_match(const struct retain_machine *m, const struct retain_page
     buf_deinit(&after);
 }
 
+struct get_request {
+    struct str tenant, topic;
+    uint64_t unless_version;
+};
+
 /* Answers with one message: a small one from memory, a large one by asking the host to append its
  * row. */
-static int query_get(const struct retain_machine *m, struct str tenant, struct str topic,
+static int query_get(const struct retain_machine *m, const struct get_request *get,
                      struct buf *reply, struct range_scan *scan)
 {
     struct buf key = {0};
-    retain_key(&key, tenant, topic);
-    const struct retain_item *item = item_find(m, buf_str(&key));
-    if (item != NULL && retain_item_value(item).n == 0) {
+    retain_key(&key, get->tenant, get->topic);
+    const struct retain_item *item = retain_item_find(m, buf_str(&key));
+    bool is_unchanged = item != NULL && get->unless_version != 0 &&
+                        retain_item_version(item) == get->unless_version;
+    if (item != NULL && !is_unchanged && retain_item_value(item).n == 0) {
         /* the reply begins with the key, because the bounds of the scan point to it */
         buf_put_varint(reply, key.n + 1);
         buf_put_str(reply, buf_str(&key));
@@ -344,7 +359,7 @@ static int query_get(const struct retain_machine *m, struct str tenant, struct s
     buf_put_varint(reply, 0);
     if (item != NULL) {
         buf_put_sized(reply, buf_str(&key));
-        buf_put_sized(reply, retain_item_value(item));
+        buf_put_sized(reply, is_unchanged ? STR("") : retain_item_value(item));
     }
     buf_deinit(&key);
     return 0;
@@ -377,7 +392,7 @@ static int machine_query(void *arg, uint64_t hlc, struct str request, struct buf
                             .from = STR(""),
                             .message_max = 1,
                             .now_ms = hlc_ms(hlc)};
-    struct str topic = STR("");
+    struct get_request get = {.topic = STR("")};
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &f)) {
         if (f.tag == RETAIN_TAG_TENANT && f.is_bytes)
@@ -389,7 +404,9 @@ static int machine_query(void *arg, uint64_t hlc, struct str request, struct buf
         else if (f.tag == RETAIN_TAG_FROM && f.is_bytes)
             p.from = f.bytes;
         else if (f.tag == RETAIN_TAG_TOPIC && f.is_bytes)
-            topic = f.bytes;
+            get.topic = f.bytes;
+        else if (f.tag == RETAIN_TAG_UNLESS_VERSION)
+            get.unless_version = f.u64;
         else if (f.tag == RETAIN_TAG_MAX && f.u64 > 0)
             p.message_max = f.u64 < UINT32_MAX ? (uint32_t)f.u64 : UINT32_MAX;
         else if (f.tag == RETAIN_TAG_BYTE_MAX)
@@ -397,8 +414,10 @@ static int machine_query(void *arg, uint64_t hlc, struct str request, struct buf
     }
     if (c.bad || version != RETAIN_VERSION)
         return RANGE_QUERY_E_INVALID;
+
+    get.tenant = p.tenant;
     if (kind == RETAIN_KIND_GET)
-        return query_get(m, p.tenant, topic, reply, scan);
+        return query_get(m, &get, reply, scan);
     if (kind == RETAIN_KIND_MATCH)
         query_match(m, &p, reply);
     else if (kind == RETAIN_KIND_STAT)
@@ -477,9 +496,9 @@ static void move_stats(struct retain_machine *left, struct retain_machine *right
         to->memory_bytes += item_memory_bytes(item);
         from->memory_bytes -= item_memory_bytes(item);
         to->topics++;
-        to->bytes += item->bytes;
+        to->bytes += item_counted_bytes(item);
         from->topics--;
-        from->bytes -= item->bytes;
+        from->bytes -= item_counted_bytes(item);
         tenant_free_if_empty(left, from);
     }
     left->hash -= right->hash;

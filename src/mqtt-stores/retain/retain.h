@@ -8,9 +8,9 @@
  * The expiry of a message is measured with the clock of the leader in the command that set it.
  * Expired messages are never returned; a command that tick() requests removes them.
  *
- * A cleared topic can keep a tombstone: the publisher and time of the clear. An older message that
- * arrives later is compared with it as with a message. Matches and statistics leave tombstones out.
- * Released versions ignore their rows. */
+ * A row also has its *order*: a version, and the numbers of its last writers (put.c). A cleared topic
+ * can keep these in a tombstone, so that an older message stays out. Matches and statistics leave
+ * tombstones out. */
 #pragma once
 
 #include "range/machine.h"
@@ -24,8 +24,8 @@
 enum retain_outcome {
     RETAIN_E_FULL = 1, /* the tenant has topic_max topics or byte_max bytes */
     RETAIN_E_INVALID,
-    /* the existing message is newer, so it stays; two clients published at the same time */
-    RETAIN_E_OLD,
+    RETAIN_E_OLD,         /* the stored message stays, because of yields_after */
+    RETAIN_E_SUPERSEDED,  /* a later connection of the client, or its will, has written the topic */
     RETAIN_E_MOVED = 255, /* the topic belongs to another range */
 };
 
@@ -47,29 +47,51 @@ struct retain_message {
     struct str props;
     struct str publisher; /* identifies the publisher, for No Local and logs */
     uint64_t hlc;         /* time of the publish; 0 in a command: the clock of the leader */
-    /* In a command: a stored message with a later time stays. 0: `hlc`. */
-    uint64_t replaces_until;
+    struct str order; /* of a row; empty in a command, and if an earlier release has written it */
     uint32_t expiry_sec; /* seconds after hlc; UINT32_MAX: never */
     uint8_t qos;
     bool is_large; /* in a match: payload and props are on disk; read them with retain_query_get */
 };
 
-/* --- commands: one command can set several messages */
+/* The version of a stored message. 0: an earlier release has written it. */
+uint64_t retain_message_version(const struct retain_message *m);
+
+/* --- commands */
+
+#define RETAIN_COUNTER_OF_WILL UINT64_MAX /* a will is the last write of its connection */
+
+struct retain_put {
+    struct str tenant;
+    struct retain_message message;
+    uint64_t topic_max, byte_max; /* the current limits of the tenant; 0: none */
+    bool leaves_tombstone;        /* if the message is empty */
+    /* Not 0: a message that another client has published after this time stays. */
+    uint64_t yields_after;
+
+    /* The writes of a client are in the order of these two numbers: that of the connection's claim in
+     * the directory, and one that grows within the connection. claim 0: the write has no order. */
+    uint64_t claim, counter;
+    uint64_t claim_max; /* not 0: a row with a higher claim has it from a wrong clock */
+};
+
+struct retain_put_reply {
+    uint8_t outcome; /* 0: stored, now or by an earlier run; else enum retain_outcome */
+    /* For the subscribers of the message. It is below that of the row if another message stays, and 0
+     * if the message was refused. */
+    uint64_t version;
+    uint64_t later_claim; /* with RETAIN_E_SUPERSEDED */
+};
+
+/* Needs format 7. */
+void retain_command_put(struct buf *out, const struct retain_put *put);
+must_use bool retain_reply_put(struct str reply, struct retain_put_reply *out);
+
+/* The command of all formats. It knows neither writers nor versions: any stored message stays whose time
+ * is later than yields_after, or without that, later than the new one. One command can set several
+ * messages. Its reply has one byte for each: 0 or an enum retain_outcome. The reply is empty when the
+ * command cannot be decoded. */
 void retain_command_begin(struct buf *out);
-/* topic_max and byte_max are the current limits of the tenant; 0: no limit. */
-void retain_command_set(struct buf *out, struct str tenant, const struct retain_message *m,
-                        uint64_t topic_max, uint64_t byte_max);
-
-/* Clears the topic of m, and leaves a tombstone. */
-void retain_command_clear(struct buf *out, struct str tenant, const struct retain_message *m);
-
-/* Sets m only if its topic has a message. The reply has three bytes; the second one is the result:
- * RETAIN_E_FULL without a message. */
-void retain_command_replace(struct buf *out, struct str tenant, const struct retain_message *m,
-                            uint64_t byte_max);
-
-/* The reply of a set command has one byte for each set, in order: 0 (retained or cleared) or enum
- * retain_outcome. The reply is empty when the command cannot be decoded. */
+void retain_command_set(struct buf *out, const struct retain_put *put);
 
 /* --- queries */
 
@@ -92,11 +114,14 @@ must_use bool retain_reply_next(struct retain_reply *r, struct retain_message *o
 /* Reads one message completely, from memory or with a scan of one row. retain_reply_get reads both
  * kinds of replies. */
 void retain_query_get(struct buf *out, struct str tenant, struct str topic);
+/* Added to that request: the caller needs no message whose version, or else time, is this one. */
+void retain_query_get_unless(struct buf *out, uint64_t version);
 enum retain_get {
     RETAIN_GET_FOUND,
     RETAIN_GET_NONE,
     RETAIN_GET_BAD,
-    RETAIN_GET_CLEARED, /* *out is a tombstone */
+    RETAIN_GET_CLEARED,   /* *out is a tombstone */
+    RETAIN_GET_UNCHANGED, /* see retain_query_get_unless */
 };
 must_use enum retain_get retain_reply_get(struct str reply, uint64_t hlc,
                                           struct retain_message *out);

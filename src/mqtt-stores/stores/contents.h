@@ -29,6 +29,7 @@ struct stores_session_info {
     /* messages that are not acknowledged, and those of the QoS 0 queue */
     uint64_t queue_count, qos0_count;
     uint64_t added_count; /* messages that have ever entered these queues */
+    uint64_t next_seq;    /* of the queue of QoS 1 and 2 */
     uint64_t bytes;       /* of both queues */
     uint64_t dropped;     /* messages of QoS 1 and 2 that were dropped or purged */
     /* limit: of the messages in each queue at the last attach, or 0; received_count: inbound QoS 2 messages without

@@ -67,7 +67,7 @@ struct stores_will {
     struct codec_msg_origin origin; /* earlier releases have stored only parts of it, or none */
     const struct codec_msg *msg;    /* its incarnation and exchange identify repetitions */
     uint64_t id;
-    uint64_t alive_hlc;  /* as in struct stores_retain_rules */
+    uint64_t alive_hlc;  /* not 0: its connection may have been dead from this time on */
     struct str assigned; /* for stores_exchange_member */
     /* Not empty: this is no will, and msg has only the numbers. STORES_EVENT_CONNECTED, or why the
      * connection with this stores_attach.presence has ended. */
@@ -418,7 +418,9 @@ struct stores_origin {
     uint64_t cancel_group;
     usec_t patience; /* kv_proposal.patience */
     bool is_will;
-    bool has_copies;      /* a session may be listed several times, and stores each copy */
+    bool has_copies; /* a session may be listed several times, and stores each copy */
+    uint64_t
+        returned_by; /* not 0: the receiver's connection with this attach_seq has not sent it */
     bool is_acknowledged; /* so nobody can repeat it, as with a will */
     bool is_replay;       /* a retained message for one new subscription; others may get it too */
     bool is_moved;        /* it comes from another queue, so the disk budget has counted it */
@@ -474,12 +476,20 @@ void stores_hurry(struct stores_client *c, const struct stores_session *s);
 void stores_commit(struct stores_client *c, const struct stores_session *s,
                    const struct stores_commit *commit, stores_done *done, void *arg);
 
+/* The place of a retained message among those of its client: the number of the connection's claim, and a
+ * number that grows within the connection. claim 0: it has none. */
+struct stores_writer {
+    uint64_t claim, counter;
+};
+
 /* stores_qos2_receive stores the packet identifier of a QoS 2 message from the client and returns an
  * exchange number. The number stays the same until the packet identifier is released. */
 struct stores_exchange {
     enum outcome outcome;
     uint64_t exchange;
     uint64_t floor;
+    bool is_routed;              /* see stores_qos2_note_routed */
+    struct stores_writer writer; /* of the first PUBLISH, if this is a repeated retained one */
     /* A view for the callback; empty unless an earlier release began the exchange. */
     struct str assigned;
 };
@@ -488,12 +498,18 @@ struct stores_exchange {
 bool stores_exchange_member(struct str assigned, uint64_t group, struct stores_receiver *out);
 struct stores_packet {
     uint16_t id;
-    usec_t patience; /* kv_proposal.patience */
+    struct stores_writer writer; /* of a retained message */
+    usec_t patience;             /* kv_proposal.patience */
 };
 typedef void stores_exchange_cb(void *arg, const struct stores_exchange *x);
 void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,
                          const struct stores_packet *packet, uint64_t cancel_group,
                          stores_exchange_cb *cb, void *arg);
+/* All receivers have the messages of these exchanges, so a repeated PUBLISH must go nowhere. Does nothing in
+ * format 6. */
+void stores_qos2_note_routed(struct stores_client *c, const struct stores_session *s,
+                             const struct stores_inbound_qos2 *routed, size_t count,
+                             usec_t patience);
 /* E_NO_SUB: the packet identifier was not stored. */
 void stores_qos2_release(struct stores_client *c, const struct stores_session *s,
                          const struct stores_packet *packet, stores_done *done, void *arg);
@@ -565,33 +581,39 @@ void stores_purge_queue(struct stores_client *c, struct str tenant, struct str c
 
 struct stores_retain_rules {
     uint64_t topic_max, byte_max; /* limits of the tenant, 0 for none; E_LIMIT */
-    uint64_t sent_at;             /* when the node got the message (hlc); 0: now */
-    bool is_late;                 /* The publisher may have cleared the topic since sent_at. */
-    bool is_will;                 /* sent_at is the time when the will became due. */
-    /* Not 0: a will whose connection may have been dead from this time on. The client may have
-     * returned since under another identifier. */
-    uint64_t alive_hlc;
-    usec_t patience; /* kv_proposal.patience */
+    struct stores_writer writer;
+    /* Not 0: the message may be as old as this time, so what another client has published since stays. */
+    uint64_t yields_after;
+    bool is_will;          /* the counter of the writer is ignored */
+    uint64_t cancel_group; /* these two: as in struct kv_proposal */
+    usec_t patience;
 };
 
-/* An empty payload deletes the message. E_CONFLICT: the publisher has sent a later message over
- * another node, which stays. E_NO_LEADER also for a will, identified by msg->exchange, that meets a
- * later message and is no longer due here. E_EXISTS: another client has published the topic after
- * alive_hlc, and its message stays. */
+/* An empty payload deletes the message. The outcomes for a message that leaves the stored one in place:
+ *
+ *   OK          this or a later write of its connection has been stored before
+ *   E_CONFLICT  a later connection of its client has written the topic, or its will has
+ *   E_EXISTS    another client has written it after yields_after
+ *
+ * version: for codec_msg.version; 0 if the message was refused, and in format 6. */
+typedef void stores_retain_put_cb(void *arg, enum outcome outcome, uint64_t version);
 void stores_retain_put(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
-                       const struct stores_retain_rules *rules, stores_done *done, void *arg);
+                       const struct stores_retain_rules *rules, stores_retain_put_cb *cb,
+                       void *arg);
 
 struct stores_retained {
     enum outcome outcome;
+    bool is_unchanged;           /* see stores_retain_last_write */
     const struct codec_msg *msg; /* borrowed during the callback */
     size_t msg_count;
     struct str after; /* for the next page; empty: this was the last one */
 };
 typedef void stores_retained_cb(void *arg, const struct stores_retained *r);
 
-/* Reads the message of a topic. If it was cleared recently, the result has an empty payload. */
+/* Reads the message of a topic. If it was cleared recently, the result has an empty payload. If its
+ * codec_msg_version is unless_version, the result may have is_unchanged instead. */
 void stores_retain_last_write(struct stores_client *c, struct str tenant, struct str topic,
-                              stores_retained_cb *cb, void *arg);
+                              uint64_t unless_version, stores_retained_cb *cb, void *arg);
 
 /* Reads one page of at most count_max messages, without expired ones. A page ends with the
  * message that brings it to about 1 MiB. It may be empty although others follow. */

@@ -160,8 +160,7 @@ def test_store_sizes_are_reported_by_one_node(w):
 
 
 def test_metrics_of_messages_in_flight(w):
-    """Seven messages are allowed in flight, one is, and each is acknowledged. A repeated publish is counted for each
-    receiver."""
+    """Seven messages are allowed in flight, one is, and each is acknowledged. A repeated publish is counted once."""
     n, metric = metrics_node(w, "")
     n.wait_ready()
     t, live, persistent = topic("way"), connected(n, p=[(0x21, 7)]), connected(n, "kept", clean=False, p=[(0x11, 600), (0x21, 7)])
@@ -181,6 +180,6 @@ def test_metrics_of_messages_in_flight(w):
 
     def counted():
         got = {m: (metric(m + "_sum"), metric(m + "_count")) for m in ("mqtt_ex_quota", "mqtt_ex_confirming", "mqtt_ex_dedup_bytes")}
-        assert got == {"mqtt_ex_quota": (22 * 7, 22), "mqtt_ex_confirming": (22, 22), "mqtt_ex_dedup_bytes": (2 * len(t + "again"), 2)}, got
+        assert got == {"mqtt_ex_quota": (22 * 7, 22), "mqtt_ex_confirming": (22, 22), "mqtt_ex_dedup_bytes": (len(t + "again"), 1)}, got
         assert (metric("mqtt_ex_qos1_latency_count"), metric("mqtt_ex_qos2_latency_count")) == (20, 2)
     retry(counted)

@@ -68,8 +68,10 @@ static void loop_check(const struct broker_loop *l)
     expect_none("connections", l->conn_count + l->by_conn_id.count);
     expect_none("bytes that were acknowledged early", l->publish.early_acked_bytes);
     expect_none("changes of routes", l->route.route_changes.count);
-    expect_none("held publishes",
-                !list_empty(&l->publish.held.waiting) + l->publish.held.qos0_count);
+    expect_none("waiting publishers",
+                !list_empty(&l->publish.queues.polled) + l->publish.queues.index_waiters.count);
+    expect_none("rechecks", l->deliver.rechecks.by_key.count);
+    expect_none("undelivered messages", l->deliver.undelivered.count);
     expect_none("lookups",
                 !list_empty(&l->route.lookups.unsent) + l->route.lookups.in_flight_count);
     expect_none("attached sessions", l->stores->live_sessions.count);

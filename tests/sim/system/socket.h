@@ -36,6 +36,7 @@ struct sys_socket {
     struct sys_event transmit; /* of the first one, or of a repetition */
     struct sys_event reset;    /* by a fault */
     uint64_t written_bytes, arrived_bytes, acked_bytes;
+    usec_t written_at; /* of the last data, or when the kernel has accepted the connection */
     usec_t retry_usec, failing_since, stalled_until, timeout_usec;
 };
 

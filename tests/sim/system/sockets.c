@@ -261,7 +261,9 @@ SYS_CALL int getsockopt(int fd, int level, int name, void *out, socklen_t *len)
     } else if (level == IPPROTO_TCP && name == TCP_MAXSEG) {
         *(int *)out = SYS_SEGMENT_BYTES;
     } else if (level == IPPROTO_TCP && name == TCP_INFO) {
-        struct tcp_info info = {.tcpi_bytes_acked = s->acked_bytes};
+        struct tcp_info info = {.tcpi_bytes_acked = s->acked_bytes,
+                                .tcpi_last_data_sent =
+                                    (uint32_t)((sys_now() - s->written_at) / USEC_MSEC)};
         memcpy(out, &info, usec_min(*len, sizeof info));
     } else {
         return (int)sys_result(-ENOPROTOOPT);

@@ -59,6 +59,8 @@ static void segment_add(struct sys_socket *s, enum segment_kind kind, const void
 
     list_push_back(&s->segments, &segment->link);
     s->written_bytes += n;
+    if (n > 0)
+        s->written_at = sys_now();
     if (!sys_event_is_set(&s->transmit) && first_segment(s) == segment)
         sys_event_set(&s->transmit, segment->due_at);
 }
@@ -106,6 +108,7 @@ static void receive_open(struct sys_socket *from)
         return;
     }
     s->is_open = true;
+    s->written_at = sys_now();
     segment_add(s, SEGMENT_ACCEPT, NULL, 0);
     list_push_back(&listener->waiting, &s->in_backlog);
     sys_socket_changed(listener);

@@ -39,6 +39,14 @@ usec_t net_stream_input_at(const struct net_stream *s)
     return s->input_at;
 }
 
+usec_t net_stream_unanswered_usec(const struct net_stream *s)
+{
+    struct tcp_info info = {0};
+    socklen_t len = sizeof info;
+    (void)getsockopt(s->fd, IPPROTO_TCP, TCP_INFO, &info, &len);
+    return info.tcpi_last_data_sent * USEC_MSEC;
+}
+
 uint64_t net_stream_read_total(const struct net_stream *s)
 {
     return s->read_total;

@@ -27,9 +27,11 @@
 #include "broker/core/roster_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
+#include "broker/deliver/undelivered_priv.h"
 #include "broker/peer/arrivals_priv.h"
 #include "broker/peer/contact_priv.h"
 #include "broker/publish/admission_priv.h"
+#include "broker/publish/exchange_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/presence_priv.h"
 #include "broker/report/report_priv.h"
@@ -63,7 +65,7 @@ static void state_set(struct broker_conn *c, enum broker_conn_state next)
         [BROKER_CONN_ATTACHING] = FROM(CLAIMED),
         [BROKER_CONN_ATTACHED] = FROM(ATTACHING),
         [BROKER_CONN_FINISHING] = FROM(ATTACHED),
-        [BROKER_CONN_DETACHING] = FROM(ATTACHING) | FROM(ATTACHED) | FROM(FINISHING),
+        [BROKER_CONN_DETACHING] = FROM(ATTACHING) | FROM(FINISHING),
         [BROKER_CONN_RELEASED] = ~(FROM(LOGIN) | FROM(RELEASED)),
     };
     must(follows[next] & 1u << c->state);
@@ -103,6 +105,8 @@ static usec_t served_until(struct broker_conn *c)
 
 void broker_connect_detach(struct broker_conn *c)
 {
+    if (broker_order_await_unconfirmed(c))
+        return;
     if (!broker_inbox_reader_exists(c)) {
         claim_release(c);
         return;
@@ -120,8 +124,12 @@ void broker_connect_detach(struct broker_conn *c)
     };
     if (!c->client.is_will_delayed)
         d.ended_at = c->closed != NULL ? c->closed->at : broker_loop_now(c->loop);
+
+    broker_exchange_flush(c);
     broker_conn_ref(c);
     stores_detach(c->loop->stores, &s, &d, detach_done, c);
+    broker_undelivered_return(c, broker_contact_has_moved(c) ||
+                                     c->client.end_cause == SESSION_END_INBOX_TRANSIENT_ERROR);
 }
 
 static void ticket_finish(struct broker_conn *c)
@@ -140,13 +148,19 @@ void broker_connect_end(struct broker_conn *c, const struct session_end *end)
     c->client.end_cause = (uint8_t)end->cause;
     c->client.will = (uint8_t)end->will;
     c->client.is_will_delayed = end->will_delay_sec > 0;
-    if (c->state == BROKER_CONN_ATTACHING)
+
+    if (c->state == BROKER_CONN_ATTACHING) {
         stores_attach_abandon(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
                               c->conn_id);
-    else if (c->state == BROKER_CONN_ATTACHED && c->packets_in_progress > 0)
+    } else if (c->state == BROKER_CONN_CLAIMED) {
+        claim_release(c);
+    } else if (c->state == BROKER_CONN_ATTACHED) {
         state_set(c, BROKER_CONN_FINISHING);
-    else if (c->state == BROKER_CONN_ATTACHED || c->state == BROKER_CONN_CLAIMED)
-        broker_connect_detach(c);
+        if (c->packets_in_progress == 0)
+            broker_connect_detach(c);
+        if (c->state == BROKER_CONN_FINISHING && session_is_persistent(c->session))
+            broker_undelivered_await_pushes(c);
+    }
 }
 
 /* The inbox was not attached or cleared, or the connection has ended meanwhile. */
@@ -166,6 +180,7 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
     struct arena *mem = net_loop_arena(c->loop->net);
     struct session_event ev = {.type = SESSION_EV_ATTACHED};
     uint64_t *rec = arena_alloc(mem, (a->phase_count + 1) * sizeof(*rec));
+    uint64_t *done = arena_alloc(mem, (a->phase_count + 1) * sizeof(*done));
     uint16_t *received = arena_alloc(mem, (a->received_count + 1) * sizeof(*received));
     ev.attached.is_session_present = a->is_present;
     ev.attached.incarnation = a->incarnation;
@@ -173,9 +188,13 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
     ev.attached.head_seq = a->acked_seq + 1;
     ev.attached.sent_seq = broker_inbox_reader_sent_before(a);
     ev.attached.rec_seq = rec;
-    for (size_t i = 0; i < a->phase_count; i++)
+    ev.attached.done_seq = done;
+    for (size_t i = 0; i < a->phase_count; i++) {
         if (a->phases[i].phase == STORES_PHASE_RECEIVED)
             rec[ev.attached.rec_count++] = a->phases[i].seq;
+        else if (a->phases[i].phase == STORES_PHASE_DONE)
+            done[ev.attached.done_count++] = a->phases[i].seq;
+    }
     for (size_t i = 0; i < a->received_count; i++)
         received[i] = a->received[i].packet_id;
     ev.attached.qos2_ids = received;
@@ -282,14 +301,34 @@ static bool will_authorize(struct broker_conn *c)
 
 /* Has the client closed the connection while it waited? It may have connected elsewhere since, and its
  * will and its messages would come late. A client that sends everything at once and leaves does not
- * wait so long. After a hang, its CONNECT may have waited unread for any time, so it can give up just
- * after its claim has begun. */
+ * wait so long. After a hang, its CONNECT may have waited unread for any time, which the kernel knows. */
 static bool has_given_up(const struct broker_conn *c)
 {
-    usec_t now = net_clock_now(), claimed_at = c->client.connecting->claimed_at;
-    bool is_claim_slow = claimed_at != 0 && now > usec_add(claimed_at, BROKER_GIVEN_UP_USEC);
-    bool has_hung = contact_detect_hang(broker_contact_get(c->loop), /*since=*/0, now);
-    return (is_claim_slow || has_hung) && net_stream_is_closed_by_peer(c->stream);
+    const struct broker_connect_state *state = c->client.connecting;
+    usec_t now = net_clock_now();
+    if (now <= usec_add(state->arrived_at, CONTACT_CLOCK_ERROR_USEC) ||
+        !net_stream_is_closed_by_peer(c->stream))
+        return false;
+
+    /* Messages behind the CONNECT are not dropped for a wait that a throttle has imposed. */
+    usec_t since = state->was_unread ? state->arrived_at : state->claimed_at;
+    return !net_stream_has_unread(c->stream) ||
+           (since != 0 && now > usec_add(since, BROKER_GIVEN_UP_USEC));
+}
+
+/* Only a recent hang is worth the system call. */
+static void note_unread_time(struct broker_conn *c)
+{
+    usec_t now = net_clock_now();
+    if (!contact_detect_hang(broker_contact_get(c->loop), /*since=*/0, now))
+        return;
+
+    usec_t arrived_at = usec_until(net_stream_unanswered_usec(c->stream), now);
+    struct broker_connect_state *state = c->client.connecting;
+    if (arrived_at <= broker_contact_get(c->loop)->hang.ended_at) {
+        state->arrived_at = usec_min(state->arrived_at, arrived_at);
+        state->was_unread = true;
+    }
 }
 
 /* A connection that was closed before its claim may be older than one on a node that is absent. */
@@ -386,15 +425,19 @@ static void connect_claimed(void *arg, enum outcome outcome)
 static void claim_client_id(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
-    c->client.connecting->claimed_at = net_clock_now();
-    c->client.connecting->was_closed = net_stream_is_closed_by_peer(c->stream);
+    struct broker_connect_state *state = c->client.connecting;
+    state->claimed_at = net_clock_now();
+    state->was_closed = net_stream_is_closed_by_peer(c->stream);
     c->conn_id = (uint64_t)l->index << 56 | ++l->client.conn_id_last;
     map_put(&l->by_conn_id, hash_u64(c->conn_id), c);
     state_set(c, BROKER_CONN_CLAIMING);
     broker_conn_ref(c);
-    directory_claim(stores_directory(l->stores), c->tenant->name.view,
-                    c->client.connecting->attach.client_id, c->conn_id,
-                    c->client.connecting->was_closed, connect_claimed, c);
+
+    struct directory_claimant who = {.conn_id = c->conn_id,
+                                     .age = usec_until(state->arrived_at, state->claimed_at),
+                                     .is_closed = state->was_closed};
+    directory_claim(stores_directory(l->stores), c->tenant->name.view, state->attach.client_id,
+                    &who, connect_claimed, c);
 }
 
 static void quota_check_done(struct broker_conn *c, const char *refusal)
@@ -436,6 +479,8 @@ static void attach_begin(struct broker_conn *c)
         refuse_for_service_failure(c, broker_access_error_text(c));
         return;
     }
+
+    note_unread_time(c);
     if (has_given_up(c)) {
         broker_login_refuse(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;

@@ -25,6 +25,7 @@
 #include "broker/client/overtake_priv.h"
 #include "broker/client/refusal_priv.h"
 #include "broker/client/subscribe_priv.h"
+#include "broker/client/takeover_priv.h"
 #include "broker/core/roster_priv.h"
 #include "broker/core/slow_priv.h"
 #include "broker/deliver/backlog_priv.h"
@@ -33,9 +34,11 @@
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/output_priv.h"
 #include "broker/deliver/retained_priv.h"
+#include "broker/deliver/undelivered_priv.h"
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/ahead_priv.h"
 #include "broker/publish/backpressure_priv.h"
+#include "broker/publish/exchange_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/room_priv.h"
@@ -70,6 +73,7 @@ static void conn_free(struct broker_conn *c)
     broker_publish_conn_deinit(c);
     session_free(c->session);
     broker_settings_unref(c->settings);
+    broker_undelivered_free(c);
     broker_inbox_reader_free(c);
     broker_deliver_conn_deinit(c);
     broker_login_state_free(c);
@@ -191,6 +195,7 @@ static void conn_release(struct broker_conn *c, uint16_t packet_id)
 {
     struct broker_release *r = mem_new(sizeof(*r));
     *r = (struct broker_release){c, packet_id};
+    broker_exchange_release(c, packet_id);
     struct stores_session s = broker_inbox_of(c);
     broker_conn_ref(c);
     struct stores_packet packet = {.id = packet_id,
@@ -262,6 +267,9 @@ static void conn_run_effect(struct broker_conn *c, const struct session_effect *
         break;
     case SESSION_FX_NOTE:
         broker_refusal_by_session(c, fx);
+        break;
+    case SESSION_FX_UNDELIVERED:
+        broker_undelivered_keep(c, &fx->undelivered);
         break;
     case SESSION_FX_END:
         conn_end(c, &fx->end);
@@ -660,7 +668,7 @@ static void check_deadlines(struct broker_conn *c, usec_t now)
         session_keep_alive_restart(c->session, now);
     else if (!is_unread && c->stream) /* a client cannot send PINGREQ in the middle of a packet */
         session_keep_alive_restart(c->session, net_stream_input_at(c->stream));
-    if (c->login_ends_at && c->login_ends_at <= now) {
+    if (c->ends_at && c->ends_at <= now) {
         kick_expired_login(c);
         return;
     }
@@ -695,6 +703,13 @@ static void check_waiting_client(struct broker_conn *c, usec_t now)
         search_requests(c);
 }
 
+/* The next connection of the client can wait no longer. A DISCONNECT still discards the will. */
+static void end_taken_over(struct broker_conn *c)
+{
+    if (!c->is_open || handle_overtaking(c, broker_overtake_next_disconnect))
+        broker_takeover_end(c);
+}
+
 static void on_timer(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
@@ -705,6 +720,8 @@ static void on_timer(void *arg, usec_t now)
         search_held_input(c);
     if (c->is_open && broker_room_is_waiting(c))
         check_waiting_client(c, now);
+    if (!broker_conn_has_ended(c) && c->client.is_taken_over && c->ends_at <= now)
+        end_taken_over(c);
     if (!broker_conn_has_ended(c))
         check_deadlines(c, now);
 }

@@ -94,7 +94,8 @@ static void login_accept(struct broker_conn *c)
 {
     struct broker_connect_state *state = c->client.connecting;
     str_set(&c->user, state->auth.out_user);
-    c->login_ends_at = state->auth.out_ends_at;
+    if (!c->client.is_taken_over)
+        c->ends_at = state->auth.out_ends_at;
     broker_join_name_anonymous(c, &state->auth);
     uint8_t reason = broker_account_apply(c, &state->auth);
     if (broker_limit_exceeded(c)) {
@@ -237,7 +238,7 @@ static void methods_run(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
     struct broker_connect_state *state = c->client.connecting;
-    state->auth_began_at = broker_loop_now(l);
+    state->arrived_at = state->auth_began_at = broker_loop_now(l);
     if (state->auth.password.p)
         net_timer_set(l->net, &state->hash_timer, usec_add(state->auth_began_at, HASH_CHECK_USEC));
     broker_conn_ref(c);

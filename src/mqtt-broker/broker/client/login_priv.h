@@ -19,9 +19,11 @@ struct broker_connect_state {
     struct net_timer wait_timer; /* for throttle.h */
     struct net_timer hash_timer; /* while the password waits for a worker thread */
     struct gate_ticket ticket;   /* for the attach of a session with a long name */
+    usec_t arrived_at;           /* the last packet of the login */
     usec_t auth_began_at;
     usec_t auth_usec;  /* that the login has waited for this node */
     usec_t claimed_at; /* when the claim began; 0: not yet */
+    bool was_unread;   /* it has arrived during a hang of this node */
     bool was_closed;   /* the client had closed the connection by then */
     char assigned_id[40];
     char address[NET_ADDRESS_TEXT];

@@ -52,6 +52,15 @@ bool broker_overtake_next_answer(struct broker_conn *c, struct buf *bytes,
     return false;
 }
 
+bool broker_overtake_next_disconnect(struct broker_conn *c, struct buf *bytes,
+                                     struct codec_mqtt_packet *out)
+{
+    for (size_t offset = 0; peek_header(c, offset, out); offset += out->len)
+        if (out->type == CODEC_MQTT_DISCONNECT)
+            return peek_packet(c, offset, bytes, out);
+    return false;
+}
+
 bool broker_overtake_next_request(struct broker_conn *c, struct buf *bytes,
                                   struct codec_mqtt_packet *out)
 {

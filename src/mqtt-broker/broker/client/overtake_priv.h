@@ -1,6 +1,6 @@
 /* Finds the packets that overtake a waiting PUBLISH of their client.
  *
- * Both functions copy the next such packet of the unused input to `bytes`. The caller must handle it.
+ * The functions copy the next such packet of the unused input to `bytes`. The caller must handle it.
  * They return false if there is none for now.
  *
  * SPDX-License-Identifier: Apache-2.0 */
@@ -13,6 +13,9 @@ typedef bool broker_overtake_next(struct broker_conn *c, struct buf *bytes,
 
 /* Acknowledgements and pings. During a wait for room also DISCONNECT. */
 broker_overtake_next broker_overtake_next_answer;
+
+/* DISCONNECT. Each call begins at the first unused packet. */
+broker_overtake_next broker_overtake_next_disconnect;
 
 /* SUBSCRIBE and UNSUBSCRIBE, during a wait for room. Libraries repeat their messages before they
  * subscribe again, and the client may be the reader that makes the room. */

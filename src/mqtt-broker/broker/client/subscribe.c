@@ -129,6 +129,8 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
 static void request_answer(struct subscribe_request *s)
 {
     subscribe_record_latency(s);
+    if (broker_inbox_reader_exists(s->conn))
+        broker_inbox_reader_note_request(s->conn);
     if (s->done)
         s->done(s->arg, s->code[0], s->item[0].is_new);
     else
@@ -151,6 +153,14 @@ static void subscribe_filter_stored(struct filter_item *item, uint8_t code)
     struct subscribe_request *s = item->request;
     struct broker_member_options options = {
         .qos = item->qos, .is_as_published = item->is_as_published, .sub_id = s->sub_id};
+
+    /* The routes of two SUBSCRIBE packets for one group may be added in either order. The later packet counts. */
+    const struct broker_shared_sub *latest =
+        item->is_shared ? broker_shared_sub_find(s->conn, item->text) : NULL;
+    if (latest)
+        options = (struct broker_member_options){.qos = latest->qos,
+                                                 .is_as_published = latest->is_as_published,
+                                                 .sub_id = latest->sub_id};
     if (item->is_new)
         options.member_max = (uint32_t)s->conn->settings->value.max_shared_group_members;
     item->code = code;
@@ -209,7 +219,7 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
     }
     broker_conn_packet_begin(c);
     if (!is_unsubscribe)
-        s->since_mark = broker_retained_watch(c);
+        broker_retained_watch(c);
     return s;
 }
 
@@ -292,8 +302,18 @@ static void shared_unsubscribe_done(void *arg, enum outcome outcome)
 {
     struct filter_item *item = arg;
     struct broker_conn *c = item->request->conn;
-    subscribe_filter_stored(item, 0);
+    subscribe_filter_stored(item, item->code);
     route_del_done(c, outcome);
+}
+
+static void shared_route_del(struct broker_conn *c, const struct stores_route *r,
+                             struct filter_item *item)
+{
+    broker_conn_ref(c);
+    if (item)
+        stores_route_del(c->loop->stores, r, shared_unsubscribe_done, item);
+    else
+        stores_route_del(c->loop->stores, r, route_del_done, c);
 }
 
 /* Frees a shared subscription and removes its route. item: the filter of an UNSUBSCRIBE that waits
@@ -302,11 +322,7 @@ static void shared_remove(struct broker_conn *c, struct broker_shared_sub *s,
                           struct filter_item *item)
 {
     struct stores_route r = broker_subscribe_shared_route(c, s);
-    broker_conn_ref(c);
-    if (item)
-        stores_route_del(c->loop->stores, &r, shared_unsubscribe_done, item);
-    else
-        stores_route_del(c->loop->stores, &r, route_del_done, c);
+    shared_route_del(c, &r, item);
     broker_shared_sub_free(s);
 }
 
@@ -325,9 +341,8 @@ static void shared_finish_add(const struct filter_item *item, bool is_added)
         shared_remove(c, s, NULL);
 }
 
-/* The subscription has ended while its route was being added. The removal may have overtaken a
- * repetition of that command, and the route would keep the queue of the group for ever. */
-static void shared_remove_again(struct broker_conn *c, struct str text)
+/* Removes the route of a subscription that has ended already. item: as for shared_remove. */
+static void shared_remove_again(struct broker_conn *c, struct str text, struct filter_item *item)
 {
     struct codec_topic_filter f;
     must(codec_topic_filter_parse(text, NULL, &f) == 0);
@@ -336,15 +351,17 @@ static void shared_remove_again(struct broker_conn *c, struct str text)
                              .group = f.group,
                              .is_ordered = f.kind == CODEC_TOPIC_OSHARE,
                              .conn_id = c->conn_id};
-    broker_conn_ref(c);
-    stores_route_del(c->loop->stores, &r, route_del_done, c);
+    shared_route_del(c, &r, item);
 }
 
 static void shared_add_done(void *arg, enum outcome outcome)
 {
     struct filter_item *item = arg;
+
+    /* The subscription has ended while its route was being added. The removal may have overtaken a
+     * repetition of that command, and the route would keep the queue of the group for ever. */
     if (!broker_shared_sub_find(item->request->conn, item->text))
-        shared_remove_again(item->request->conn, item->text);
+        shared_remove_again(item->request->conn, item->text, /*item=*/NULL);
     shared_finish_add(item, outcome == OUTCOME_OK);
     item->is_shared =
         broker_shared_sub_find(item->request->conn, item->text) != NULL; /* not removed meanwhile */
@@ -491,7 +508,7 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
     if (session_is_persistent(c->session)) {
         struct stores_session s = broker_inbox_of(c);
         struct stores_sub sub = stored_sub(c, in, item->request->sub_id);
-        struct broker_retained_sub retained = {item->qos, item->no_local, item->request->sub_id, 0};
+        struct broker_retained_sub retained = {item->qos, item->no_local, item->request->sub_id};
         struct buf position = {0};
         if (item->may_get_retained)
             broker_retained_prepare_sub(c, &retained, &position, &sub);
@@ -517,6 +534,8 @@ static struct session_sub session_sub_of(const struct filter_item *item)
     return in;
 }
 
+static void subscribe_queue(struct broker_conn *c, struct filter_item *item);
+
 static void queue_joined(void *arg)
 {
     struct filter_item *item = arg;
@@ -527,7 +546,10 @@ static void queue_joined(void *arg)
     uint8_t code = broker_member_refusal(c, item->text);
     if (code == CODEC_MQTT_RC_SERVER_UNAVAILABLE)
         code = result_set(item, BROKER_E_UNAVAILABLE);
-    if (code != 0)
+    if (code == CODEC_MQTT_RC_UNSPECIFIED_ERROR &&
+        c->is_open) /* an operator has stopped the reader */
+        subscribe_queue(c, item);
+    else if (code != 0)
         subscribe_filter_done(item->request, item->index, code);
     else
         subscribe_one(c, item, &in);
@@ -582,6 +604,14 @@ static bool is_new_ordered_group(const struct broker_conn *c, const struct codec
     return dist_group_find(index, entry, DIST_SHARE_ORDERED, f->group) == NULL;
 }
 
+/* A logger that resumes its session subscribes to # again. No message needs to wait for that. */
+static bool is_repeated(const struct broker_conn *c, const struct codec_topic_filter *f)
+{
+    return session_is_persistent(c->session) && broker_inbox_reader_is_resumed(c) &&
+           stores_sub_is_known(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
+                               f);
+}
+
 static void subscribe_start(struct broker_conn *c, struct filter_item *item,
                             const struct session_sub *in)
 {
@@ -594,7 +624,8 @@ static void subscribe_start(struct broker_conn *c, struct filter_item *item,
     } else if (item->is_queue) {
         subscribe_queue(c, item);
     } else {
-        item->pending = broker_pending_begin(c->loop, c->tenant, &in->filter);
+        if (!is_repeated(c, &in->filter))
+            item->pending = broker_pending_begin(c->loop, c->tenant, &in->filter);
         subscribe_one(c, item, in);
     }
 }
@@ -637,11 +668,13 @@ static void unsubscribe_live(struct broker_conn *c, struct filter_item *item,
 {
     if (in->filter.kind != CODEC_TOPIC_NORMAL) {
         struct broker_shared_sub *s = broker_shared_sub_find(c, in->filter.text);
+        item->code = s ? 0 : CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED;
         if (s)
             shared_remove(c, s, item);
+        else if (c->unsubscribing > 1) /* an earlier packet may still be removing the route */
+            shared_remove_again(c, item->text, item);
         else
-            subscribe_filter_done(item->request, item->index,
-                                  CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
+            subscribe_filter_done(item->request, item->index, item->code);
         return;
     }
     struct broker_sub *sub =

@@ -45,7 +45,7 @@ void broker_subscribe_request_end(struct subscribe_request *s, bool may_have_ret
     struct broker_conn *c = s->conn;
     for (uint32_t i = 0; i < s->count && broker_conn_has_session(c); i++) {
         const struct filter_item *item = &s->item[i];
-        struct broker_retained_sub sub = {item->qos, item->no_local, s->sub_id, s->since_mark};
+        struct broker_retained_sub sub = {item->qos, item->no_local, s->sub_id};
         if (wants_retained(item) && may_have_retained)
             broker_retained_begin(c, str_dup(item->text), &sub);
         else if (wants_retained(item))

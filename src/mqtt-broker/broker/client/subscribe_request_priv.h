@@ -37,7 +37,6 @@ struct subscribe_request {
     bool has_failed;   /* a store or service has failed for one of the filters */
     bool wants_notice; /* these two: of struct broker_member_options */
     uint64_t revision;
-    uint64_t since_mark; /* of broker_retained_watch */
     uint32_t sub_id;
     uint32_t count, filters_left;
     uint32_t next;           /* the first filter that start_filters has not looked at */

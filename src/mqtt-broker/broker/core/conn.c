@@ -39,7 +39,7 @@ void broker_conn_packet_end(struct broker_conn *c)
 usec_t broker_conn_deadline(const struct broker_conn *c)
 {
     usec_t at = session_deadline(c->session);
-    return c->login_ends_at ? usec_min(at, c->login_ends_at) : at;
+    return c->ends_at ? usec_min(at, c->ends_at) : at;
 }
 
 void broker_conn_arm_timer(struct broker_conn *c)

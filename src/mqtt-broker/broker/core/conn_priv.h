@@ -38,8 +38,8 @@ struct broker_conn {
     struct broker_tenant *tenant; /* until is_tenant_known: that of the listener */
     struct broker_listener *listener;
     uint64_t conn_id;
-    usec_t login_ends_at;       /* when the token of the client expires; 0: never */
-    struct net_timer timer;     /* for session_deadline and login_ends_at */
+    usec_t ends_at;             /* by the expiry of its token, or by a takeover; 0: never */
+    struct net_timer timer;     /* for session_deadline and ends_at */
     bool is_open;               /* from CONNACK with reason 0 until the end of the connection */
     bool is_waiting;            /* reading is paused for the session or for earlier packets */
     bool is_slowed;             /* in loop->slow: reading is paused */
@@ -47,8 +47,9 @@ struct broker_conn {
     bool has_joined_tenant : 1; /* authenticated, and in connection_count of its tenant */
     bool has_large_output : 1;  /* it may contain a large stored message */
     bool is_tenant_known : 1;   /* the login has named `tenant`, even if it is refused */
-    bool is_reading_ahead;      /* a PUBLISH waits, but reading is not paused */
+    bool is_reading_ahead : 1;  /* a PUBLISH waits, but reading is not paused */
     uint8_t state;              /* enum broker_conn_state */
+    uint8_t unconfirmed; /* where it has sent messages that nothing waits for (publish/order.c) */
 
     /* Only the part of that name uses each of these. */
     struct broker_peer_conn peer;

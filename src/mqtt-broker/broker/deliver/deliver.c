@@ -15,8 +15,9 @@
 #include "broker/admit/rights_priv.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/output_priv.h"
-#include "broker/deliver/overtaken_priv.h"
 #include "broker/deliver/recheck_priv.h"
+#include "broker/deliver/retained_priv.h"
+#include "broker/deliver/versions_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/report/rates_priv.h"
@@ -224,6 +225,15 @@ static void expect_copies(struct broker_loop *l, const struct codec_msg *msg, si
     net_loop_expect_output(l->net, usec_until(NET_LOOP_SMALL_ITEM_BYTES, bytes) * count);
 }
 
+/* A clean session has got a live message with RETAIN. It may cross the retained messages for a SUBSCRIBE. */
+static void note_state(struct broker_conn *to, const struct codec_msg *msg)
+{
+    if (to->deliver.replays)
+        broker_retained_note_live(to, msg);
+    if (codec_msg_version(msg) <= to->deliver.highest_version)
+        broker_recheck_note(to, msg);
+}
+
 static void deliver_local(struct broker_loop *l, const struct broker_targets *t,
                           const struct codec_msg *msg)
 {
@@ -232,7 +242,7 @@ static void deliver_local(struct broker_loop *l, const struct broker_targets *t,
     if (unlikely(msg->is_retain))
         broker_recheck_note_live(l, t->tenant, msg);
     else if (unlikely(broker_recheck_is_any_open(l)))
-        broker_recheck_note_live_plain(l, t->tenant, msg);
+        broker_recheck_note_plain(l, t->tenant, /*conn_id=*/0, msg->topic);
 
     struct session_delivery d = {.msg = msg};
     struct codec_msg *interned = NULL;
@@ -257,8 +267,8 @@ static void deliver_local(struct broker_loop *l, const struct broker_targets *t,
         count[target->qos]++;
         d.is_without_backpressure = to->deliver.is_without_backpressure;
         int r = session_deliver(to->session, &d, broker_output_prepare(to));
-        if (unlikely(msg->is_retain && to->deliver.overtaken) && r != SESSION_DELIVER_E_DROPPED)
-            broker_overtaken_mark(to, msg, d.sub_id, d.sub_id_count);
+        if (unlikely(msg->is_retain) && r != SESSION_DELIVER_E_DROPPED)
+            note_state(to, msg);
         if (likely(r == 0))
             note_sent(to, &d);
         else
@@ -368,6 +378,7 @@ void broker_deliver_init(struct broker_loop *l)
 void broker_deliver_deinit(struct broker_loop *l)
 {
     broker_recheck_deinit(l);
+    broker_versions_deinit(&l->deliver.live_versions);
     session_out_deinit(&l->deliver.out);
     codec_mqtt_images_deinit(&l->deliver.images);
     seen_deinit(&l->deliver.delivered_exchanges);

@@ -14,7 +14,6 @@
 #include "broker/deliver/inbox_access_priv.h"
 #include "broker/deliver/member_qos2_priv.h"
 #include "broker/deliver/output_priv.h"
-#include "broker/deliver/overtaken_priv.h"
 #include "broker/deliver/pushed_priv.h"
 #include "broker/deliver/recheck_priv.h"
 #include "broker/deliver/retained_priv.h"
@@ -44,8 +43,11 @@ void broker_inbox_reader_begin(struct broker_conn *c, const struct stores_attach
     reader->attach_seq = a->attach_seq;
     reader->next_seq = a->acked_seq + 1;
     reader->known_seq = a->next_seq;
-    if (a->is_present)
+    if (a->is_present) {
         reader->dup_seq = sent_seq_bound(a);
+        reader->resumed_hlc = hlc_of_ms(net_loop_time(c->loop->net) / USEC_MSEC + 1);
+        reader->resumed_seq = a->next_seq;
+    }
     reader->qos0_next_seq = a->qos0_acked_seq + 1;
     reader->qos0_known_seq = a->qos0_next_seq;
     reader->qos0_acked_seq = reader->qos0_committed_seq = a->qos0_acked_seq;
@@ -69,6 +71,7 @@ void broker_inbox_reader_free(struct broker_conn *c)
     stores_fetched_free(&c->deliver.reader->ahead);
     (void)broker_pushed_skip_to(&c->deliver.reader->pushed, UINT64_MAX);
     mem_free(c->deliver.reader->offsets);
+    buf_deinit(&c->deliver.reader->skipped);
     mem_free(c->deliver.reader);
 }
 
@@ -111,17 +114,32 @@ static void note_state(struct broker_conn *c, const struct stores_delivery *d)
 {
     if (likely(!d->msg->is_retain)) {
         if (unlikely(broker_recheck_is_any_open(c->loop)))
-            broker_recheck_note_stored_plain(c, d);
+            broker_recheck_note_plain(c->loop, c->tenant, c->conn_id, d->msg->topic);
         return;
     }
 
-    bool is_replay = (d->options & BROKER_OPTION_REPLAY) != 0;
-    if (c->deliver.overtaken && !is_replay && !broker_retained_is_backlog(c, d))
-        broker_overtaken_mark(c, d->msg, d->sub_id, d->sub_id_count);
+    /* What has passed a replay on its way through the inbox is known only to the connection that has asked for it. */
+    if ((d->options & BROKER_OPTION_REPLAY) && d->seq >= c->deliver.reader->resumed_seq) {
+        broker_recheck_note_replayed(c, d->msg);
+        return;
+    }
+    broker_retained_note_live(c, d->msg);
+    broker_recheck_note(c, d->msg);
+}
 
-    /* Stored messages that are passed on at their arrival have waited for nothing. */
-    bool is_late = d->qos > 0 ? c->deliver.reader->is_fetching : d->seq != 0;
-    broker_recheck_note_stored(c, d, is_late && !is_replay);
+/* Tells whether the session has got a later message than this retained one for a new subscription. */
+static bool is_replay_passed(const struct broker_conn *c, const struct stores_delivery *d)
+{
+    if (d->seq < c->deliver.reader->resumed_seq)
+        return broker_recheck_has_later(c, d->msg);
+    return broker_retained_is_passed(c, d->msg);
+}
+
+/* 1 is in flight, 2 has expired, and 3 is sent. The next connection would take 2 for begun, and send it after 3. */
+static void note_skipped(struct broker_conn *c, const struct stores_delivery *d)
+{
+    if (d->qos > 0 && c->is_open && d->seq > session_head_seq(c->session))
+        buf_put(&c->deliver.reader->skipped, &d->seq, sizeof d->seq);
 }
 
 /* Passes one stored message to the session, and returns the result of session_deliver. A withheld
@@ -136,7 +154,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     bool is_denied = verdict == BROKER_ACCESS_DENIED;
     if (is_denied && in->qos == 0)
         broker_deliver_record_denied(c, /*is_qos0=*/true);
-    bool is_withheld = is_denied || (is_replay && broker_retained_is_overtaken(c, in));
+    bool is_withheld = is_denied || (is_replay && is_replay_passed(c, in));
     if (is_withheld && in->qos == 0)
         return SESSION_DELIVER_E_DROPPED;
     struct session_delivery d = {
@@ -159,6 +177,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     if (unlikely(is_replay) && r != SESSION_DELIVER_E_FULL)
         broker_retained_replay_done(c, in);
     if (r == SESSION_DELIVER_E_DROPPED) {
+        note_skipped(c, in);
         broker_deliver_flush_counts(c, &c->loop->deliver.out);
         broker_conn_mark_dirty(c);
     }
@@ -186,23 +205,29 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     return r;
 }
 
-/* Passes a QoS 0 message to the session. It counts as acknowledged at once. Returns false if it
- * must be fetched again. */
+/* A stored message of QoS 0 is acknowledged when the session takes it. So it stays stored unless it can be sent
+ * at once. No acknowledgement of the client would make the session continue, but its output does. */
+static bool check_can_send_qos0(struct broker_conn *c)
+{
+    struct session_out *out = broker_output_prepare(c);
+    broker_conn_request_drained(c, out);
+    return !session_awaits_suback(c->session) && !session_is_stalled(c->session, out);
+}
+
+/* Passes a QoS 0 message to the session. Returns false if it must be fetched again. */
 static bool deliver_stored_qos0(struct broker_conn *c, const struct stores_delivery *d)
 {
     struct broker_inbox_reader *reader = c->deliver.reader;
     if (d->seq && d->seq < reader->qos0_next_seq)
         return true;
-    /* In the queue of the session, it would be lost with a device that leaves at once. */
-    bool stays_stored =
-        d->seq && (session_awaits_suback(c->session) || session_queue_count(c->session) > 0);
+
+    bool stays_stored = d->seq && !check_can_send_qos0(c);
     if (stays_stored || deliver_stored(c, d) == SESSION_DELIVER_E_FULL) {
         if (d->seq >= reader->qos0_known_seq)
             reader->qos0_known_seq = d->seq + 1;
         return false;
     }
 
-    /* The output is full. With QoS 0, no acknowledgement would make the session continue. */
     if (unlikely(session_queue_count(c->session) > 0))
         broker_conn_request_drained(c, broker_output_prepare(c));
     if (d->seq) {
@@ -396,7 +421,6 @@ bool broker_inbox_reader_look(struct broker_conn *c)
     if (reader->is_fetching || reader->ahead != NULL)
         return false;
 
-    reader->looked_ms = broker_loop_time_ms(c->loop);
     fetch_begin(c, /*count=*/SESSION_WINDOW_MAX);
     return true;
 }
@@ -411,8 +435,7 @@ void broker_inbox_reader_fetch(struct broker_conn *c)
     if (!c->is_open)
         return;
     if (reader->qos0_next_seq < reader->qos0_known_seq && reader->qos0_fetch == NULL &&
-        session_queue_count(c->session) == 0 && !session_awaits_suback(c->session) &&
-        !waits_for_service(c, /*is_qos0=*/true)) {
+        check_can_send_qos0(c) && !waits_for_service(c, /*is_qos0=*/true)) {
         struct stores_session s = broker_inbox_of(c);
         reader->qos0_fetch_known_seq = reader->qos0_known_seq;
         broker_conn_ref(c);
@@ -479,6 +502,27 @@ static void hurry_commit(struct broker_conn *c)
     stores_hurry(c->loop->stores, &s);
 }
 
+static void phases_take(struct broker_conn *c, const struct session_commit *commit,
+                        struct stores_commit *out)
+{
+    struct buf *skipped = &c->deliver.reader->skipped;
+    size_t count_max = commit->rec_count + skipped->n / sizeof(uint64_t);
+    struct stores_msg_phase *phases =
+        arena_alloc(net_loop_arena(c->loop->net), (count_max + 1) * sizeof(*phases));
+    out->phases = phases;
+    for (size_t i = 0; i < commit->rec_count; i++)
+        phases[out->phase_count++] =
+            (struct stores_msg_phase){commit->rec_seq[i], STORES_PHASE_RECEIVED};
+
+    for (size_t at = 0; at < skipped->n; at += sizeof(uint64_t)) {
+        uint64_t seq;
+        memcpy(&seq, skipped->p + at, sizeof seq);
+        if (seq >= commit->head_seq)
+            phases[out->phase_count++] = (struct stores_msg_phase){seq, STORES_PHASE_DONE};
+    }
+    buf_deinit(skipped);
+}
+
 /* Tells the inbox which messages the client has acknowledged since the last commit, and which have
  * got their PUBREC. */
 void broker_inbox_reader_commit(struct broker_conn *c)
@@ -500,18 +544,13 @@ void broker_inbox_reader_commit(struct broker_conn *c)
     reader->head_seq = commit.head_seq;
     reader->qos0_committed_seq = reader->qos0_acked_seq;
     struct stores_session s = broker_inbox_of(c);
-    struct stores_msg_phase *phases =
-        arena_alloc(net_loop_arena(c->loop->net), (commit.rec_count + 1) * sizeof(*phases));
-    for (size_t i = 0; i < commit.rec_count; i++)
-        phases[i] = (struct stores_msg_phase){commit.rec_seq[i], STORES_PHASE_RECEIVED};
     reader->is_committing = true;
     broker_conn_ref(c);
     struct stores_commit progress = {.acked_seq = commit.head_seq - 1,
                                      .qos0_acked_seq = reader->qos0_acked_seq,
                                      .offset = offset_take(reader, commit.head_seq),
-                                     .phases = phases,
-                                     .phase_count = commit.rec_count,
                                      .sent_seq = reader->next_seq};
+    phases_take(c, &commit, &progress);
     progress.patience = is_commit_awaited(c) ? 0 : net_pace_patience_max(c->loop->net);
     reader->is_commit_patient = progress.patience > 0;
     stores_commit(c->loop->stores, &s, &progress, commit_done, c);

@@ -26,9 +26,13 @@ struct broker_inbox_reader {
         uint64_t seq, offset;
     } * offsets;
     size_t offset_count, offset_cap;
+    struct buf
+        skipped; /* the uint64_t numbers of dropped messages behind one in flight, until the next commit */
     /* when the last message of QoS 1 or 2 for the session was published; 0: none yet */
     uint64_t last_delivered_hlc;
-    uint64_t looked_ms; /* time of the cluster at the last broker_inbox_reader_look; 0: none */
+    /* If the session was present: the time of the attach, and known_seq then. Otherwise 0. */
+    uint64_t resumed_hlc, resumed_seq;
+    uint32_t request_count;                  /* answers to SUBSCRIBE and UNSUBSCRIBE */
     struct stores_fetch *fetch, *qos0_fetch; /* in progress; NULL: none */
     struct broker_pushed *pushed;
     const struct stores_fetched *ahead; /* fetched messages that the session had no room for */
@@ -42,7 +46,6 @@ struct broker_inbox_reader {
     uint32_t inserting;         /* retained messages that are being inserted into the inbox */
     /* for QoS 1 and 2, and for QoS 0; NULL: the service was never asked (access_stored.c) */
     struct broker_topic_question *topic_question[2];
-    bool has_got_state[2]; /* a message with RETAIN: [0] with QoS 0, [1] with QoS 1 or 2 */
     bool has_denied_group; /* the access rules keep it out of a stored shared subscription */
 };
 
@@ -72,8 +75,8 @@ void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq);
 /* Fetches messages that the session does not have yet, if it has room. */
 void broker_inbox_reader_fetch(struct broker_conn *c);
 
-/* Begins a fetch of QoS 1 and 2 for an open connection, although no unread message is known, and sets
- * looked_ms. False: an earlier fetch is not over. */
+/* Begins a fetch of QoS 1 and 2 for an open connection, although no unread message is known.
+ * False: an earlier fetch is not over. */
 bool broker_inbox_reader_look(struct broker_conn *c);
 
 /* Commits the acknowledgements of the session, unless a commit is in progress. */
@@ -84,3 +87,15 @@ void broker_inbox_reader_commit(struct broker_conn *c);
 uint64_t broker_inbox_reader_commit_last(struct broker_conn *c);
 /* That seq for a connection that has ended during its attach. */
 uint64_t broker_inbox_reader_sent_before(const struct stores_attached *a);
+
+/* The connection has continued an existing session. */
+static inline bool broker_inbox_reader_is_resumed(const struct broker_conn *c)
+{
+    return c->deliver.reader->resumed_seq != 0;
+}
+
+/* A SUBSCRIBE or UNSUBSCRIBE has ended, so a list of the subscriptions that was read before is outdated. */
+static inline void broker_inbox_reader_note_request(struct broker_conn *c)
+{
+    c->deliver.reader->request_count++;
+}

@@ -134,3 +134,8 @@ void broker_member_kick(struct broker_member *m, enum session_end_cause cause, u
 void broker_member_retry_later(struct broker_member *m);
 /* Ends the waits of SUBACK, UNSUBACK and the detach. */
 void broker_member_end_waits(struct broker_member *m);
+
+static inline uint8_t broker_job_lane(const struct broker_job *job)
+{
+    return (uint8_t)(job->lease.seq >> 56);
+}

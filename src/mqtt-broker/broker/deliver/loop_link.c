@@ -265,6 +265,15 @@ static void on_marker(struct net_loop *here, struct net_message *message)
                        &marker->link);
 }
 
+bool broker_loop_link_has_pending(const struct broker_loop *l)
+{
+    const struct broker *b = l->broker;
+    for (unsigned i = 0; i < b->loop_count && !b->is_stopping; i++)
+        if (atomic_load(&b->loop[i].deliver.loop_link.pending_bytes[l->index]) > 0)
+            return true;
+    return false;
+}
+
 void broker_loop_link_await(struct broker_loop *l, void (*done)(struct broker_loop *l, void *arg),
                             void *arg)
 {

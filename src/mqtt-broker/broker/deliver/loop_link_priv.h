@@ -49,6 +49,9 @@ bool broker_loop_link_has_own(const struct broker_loop *l);
 /* Tells whether it has such messages, or another loop is far behind with those of l. */
 bool broker_loop_link_is_busy(const struct broker_loop *l);
 
+/* Tells whether any message of l is on its way. */
+bool broker_loop_link_has_pending(const struct broker_loop *l);
+
 /* Hands the batches over at the end of the turn. */
 void broker_loop_link_flush(struct broker_loop *l);
 

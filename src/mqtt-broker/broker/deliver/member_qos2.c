@@ -25,7 +25,7 @@ static void record_loss(const struct broker_member *m, struct str client)
  * repetition by another member. */
 static uint64_t publisher_of(const struct broker_job *job)
 {
-    return hash_u64(job->member->incarnation + (job->lease.seq >> 56)) | 1;
+    return hash_u64(job->member->incarnation + broker_job_lane(job)) | 1;
 }
 
 static bool is_session_idle(const struct broker_conn *c)

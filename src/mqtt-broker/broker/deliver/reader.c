@@ -23,6 +23,11 @@
 
 #define LABEL_PART_MAX 120u
 
+static bool is_in_ordered_group(const struct broker_member *m)
+{
+    return str_has_prefix(broker_member_filter(m), STR("$oshare/"));
+}
+
 /* ---- QoS 0 ---- */
 
 static uint64_t *direct_word(struct broker_member *m, const struct codec_msg *msg,
@@ -108,7 +113,7 @@ static bool leave_to_others(struct broker_member *m, struct broker_job *job,
         return false;
     }
     broker_job_finish(job, obstacle->verdict);
-    if (obstacle != &denied && str_has_prefix(broker_member_filter(m), STR("$oshare/")))
+    if (obstacle != &denied && is_in_ordered_group(m))
         broker_member_stop(m, /*needs_successor=*/true); /* the next jobs must not pass it */
     return true;
 }
@@ -193,6 +198,26 @@ static bool send_job(struct broker_job *job, const struct codec_msg *msg, uint8_
     return true;
 }
 
+static bool has_job_of_lane(const struct broker_job *job, enum member_stage stage)
+{
+    list_each_item (other, &job->member->machine.jobs[stage], const struct broker_job, base.link)
+        if (other->end_seq == 0 && broker_job_lane(other) == broker_job_lane(job))
+            return true;
+    return false;
+}
+
+/* A job of QoS 2 takes a detour through the queue, so one of QoS 1 would pass it. And it stays with its member,
+ * so it would pass an earlier job of QoS 1 that the end of the connection returns. */
+static bool must_wait_for_other_qos(const struct broker_job *job, uint8_t qos)
+{
+    if (qos == 0 || !is_in_ordered_group(job->member))
+        return false;
+    if (qos == 2)
+        return has_job_of_lane(job, MEMBER_IN_FLIGHT);
+    return has_job_of_lane(job, MEMBER_TO_CLAIM) || has_job_of_lane(job, MEMBER_CLAIMED) ||
+           has_job_of_lane(job, MEMBER_PASSED_ON);
+}
+
 bool broker_reader_begin(struct broker_member *m, struct broker_job *job)
 {
     struct stores_receiver holder;
@@ -221,7 +246,7 @@ bool broker_reader_begin(struct broker_member *m, struct broker_job *job)
     if (!broker_member_fits(m, msg, qos) && msg->qos > 0 &&
         !codec_msg_is_expired(msg, broker_loop_time_ms(m->conn->loop)))
         return leave_to_others(m, job, &oversized);
-    if (qos != 1 && broker_member_await_output(m))
+    if (must_wait_for_other_qos(job, qos) || (qos != 1 && broker_member_await_output(m)))
         return false;
     if (qos < 2)
         return send_job(job, msg, qos);

@@ -10,10 +10,9 @@
  *
  * 1. A replay either has a page in progress and holds its connection, or is in the list `waiting`.
  * 2. Retained messages fill at most half of any limit of a queue. The rest is for live messages.
- * 3. A subscription gets no retained message after a newer live message of the same topic.
- * 4. Messages that were queued before the SUBSCRIBE do not replace a retained message, and those of
- * its QoS come before it: a full queue may have dropped the current value.
- * 5. Nor does a message that the client itself has published before: the store already had it.
+ * 3. A subscription gets no retained message after a live message of the same topic with a higher version.
+ * 4. Messages that were queued before the SUBSCRIBE come before a retained message of their QoS: a full
+ *    queue may have dropped the current value.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/retained_priv.h"
@@ -27,8 +26,8 @@
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/output_priv.h"
-#include "broker/deliver/overtaken_priv.h"
 #include "broker/deliver/recheck_priv.h"
+#include "broker/deliver/versions_priv.h"
 #include "broker/report/report_priv.h"
 #include "codec/cursor.h"
 #include "dist/index.h"
@@ -44,9 +43,31 @@
 #define FIRST_PAGES_BYTES_MAX capacity("first pages of retained messages", 256 << 10, 1)
 #define MSG_OVERHEAD 256 /* more than the inbox adds to the texts of a message */
 
+/* What all replays of a connection share. */
+struct broker_replays {
+    uint32_t refs;             /* SUBSCRIBE packets and filters that still read retained messages */
+    uint32_t in_inbox_count;   /* retained messages on their way through the inbox */
+    uint64_t bytes;            /* of the retained messages stored since the inbox was empty */
+    uint32_t read_count;       /* pages that are being read */
+    uint32_t first_page_count; /* among them */
+    struct list unstarted;     /* the replays whose first page waits for those in progress */
+    size_t first_page_bytes;   /* of those in progress */
+    struct list waiting;       /* the replays that wait until the client has taken earlier pages */
+    enum outcome first_page_outcome; /* a failure to read one; the waiting ones then fail too */
+    bool is_starting;
+    bool has_later_page; /* a page other than a first one is in progress */
+    /* Stored messages below these numbers were queued before the SUBSCRIBE. */
+    uint64_t backlog_seq, qos0_backlog_seq;
+    uint64_t period;      /* separates its entries in live_versions from all others */
+    struct map by_filter; /* the replays that are not cancelled */
+    /* Retained messages in the queue of the connection: their cost, and deliver.total after the last one. */
+    uint64_t queued_bytes, queued_total;
+    struct net_timer retry_timer; /* no page is requested while it is set */
+};
+
 /* The retained messages that one new subscription has still to get. */
 struct broker_retained {
-    struct list link; /* in broker_overtaken.unstarted or .waiting */
+    struct list link; /* in broker_replays.unstarted or .waiting */
     struct broker_conn *conn;
     struct str_owned filter;
     struct broker_retained_sub sub;
@@ -69,15 +90,14 @@ struct broker_retained {
     } page;
 };
 
-static void overtaken_free_if_unused(struct broker_conn *c)
+static void replays_free_if_unused(struct broker_conn *c)
 {
-    struct broker_overtaken *o = c->deliver.overtaken;
-    if (!o || o->refs > 0 || (o->replays > 0 && c->is_open))
+    struct broker_replays *all = c->deliver.replays;
+    if (!all || all->refs > 0 || (all->in_inbox_count > 0 && c->is_open))
         return;
-    map_deinit(&o->marks);
-    map_deinit(&o->by_filter);
-    net_timer_del(c->loop->net, &o->retry_timer);
-    c->deliver.overtaken = mem_free(o);
+    map_deinit(&all->by_filter);
+    net_timer_del(c->loop->net, &all->retry_timer);
+    c->deliver.replays = mem_free(all);
 }
 
 static void on_retry_timer(void *arg, usec_t now)
@@ -87,69 +107,82 @@ static void on_retry_timer(void *arg, usec_t now)
 }
 
 /* Forgets earlier live messages. They matter only to pages that were read before them. */
-static void overtaken_restart(struct broker_conn *c)
+static void replays_restart(struct broker_conn *c)
 {
-    struct broker_overtaken *o = c->deliver.overtaken;
-    map_deinit(&o->marks);
-    o->since_hlc = c->loop->hlc.last;
+    struct broker_replays *all = c->deliver.replays;
+    all->period = ++c->loop->deliver.last_replay_period;
     if (c->deliver.reader) {
-        o->backlog_seq = c->deliver.reader->known_seq;
-        o->qos0_backlog_seq = c->deliver.reader->qos0_known_seq;
+        all->backlog_seq = c->deliver.reader->known_seq;
+        all->qos0_backlog_seq = c->deliver.reader->qos0_known_seq;
     }
 }
 
-static void overtaken_ref(struct broker_conn *c)
+static void replays_ref(struct broker_conn *c)
 {
-    if (!c->deliver.overtaken) {
-        c->deliver.overtaken = mem_new(sizeof *c->deliver.overtaken);
-        net_timer_init(&c->deliver.overtaken->retry_timer, on_retry_timer, c);
-        list_init(&c->deliver.overtaken->unstarted);
-        list_init(&c->deliver.overtaken->waiting);
-        overtaken_restart(c);
+    if (!c->deliver.replays) {
+        c->deliver.replays = mem_new(sizeof *c->deliver.replays);
+        net_timer_init(&c->deliver.replays->retry_timer, on_retry_timer, c);
+        list_init(&c->deliver.replays->unstarted);
+        list_init(&c->deliver.replays->waiting);
+        replays_restart(c);
     }
-    c->deliver.overtaken->refs++;
+    c->deliver.replays->refs++;
 }
 
-uint64_t broker_retained_watch(struct broker_conn *c)
+void broker_retained_watch(struct broker_conn *c)
 {
-    const struct broker_overtaken *o = c->deliver.overtaken;
-    if (o && o->read_count == 0 && o->replays == 0 && c->subscribing <= 1)
-        overtaken_restart(c);
-    overtaken_ref(c);
-    return c->deliver.overtaken->last_mark;
+    const struct broker_replays *all = c->deliver.replays;
+    if (all && all->read_count == 0 && all->in_inbox_count == 0 && c->subscribing <= 1)
+        replays_restart(c);
+    replays_ref(c);
 }
 
 void broker_retained_unwatch(struct broker_conn *c)
 {
-    c->deliver.overtaken->refs--;
-    overtaken_free_if_unused(c);
+    c->deliver.replays->refs--;
+    replays_free_if_unused(c);
 }
 
-bool broker_retained_is_backlog(const struct broker_conn *c, const struct stores_delivery *d)
+static bool is_backlog(const struct broker_conn *c, const struct stores_delivery *d)
 {
-    const struct broker_overtaken *o = c->deliver.overtaken;
-    return d->seq != 0 && d->seq < (d->qos > 0 ? o->backlog_seq : o->qos0_backlog_seq);
+    const struct broker_replays *all = c->deliver.replays;
+    return d->seq != 0 && d->seq < (d->qos > 0 ? all->backlog_seq : all->qos0_backlog_seq);
 }
 
 static bool has_qos0_backlog(const struct broker_conn *c)
 {
     return c->deliver.reader &&
-           c->deliver.reader->qos0_next_seq < c->deliver.overtaken->qos0_backlog_seq;
+           c->deliver.reader->qos0_next_seq < c->deliver.replays->qos0_backlog_seq;
 }
 
 void broker_retained_replay_done(struct broker_conn *c, const struct stores_delivery *d)
 {
-    if (c->deliver.overtaken && c->deliver.overtaken->replays > 0 &&
-        !broker_retained_is_backlog(c, d))
-        c->deliver.overtaken->replays--;
-    overtaken_free_if_unused(c);
+    if (c->deliver.replays && c->deliver.replays->in_inbox_count > 0 && !is_backlog(c, d))
+        c->deliver.replays->in_inbox_count--;
+    replays_free_if_unused(c);
 }
 
-bool broker_retained_is_overtaken(const struct broker_conn *c, const struct stores_delivery *d)
+/* ---- live messages that pass a replay ---- */
+
+static uint64_t live_key(const struct broker_conn *c, struct str topic)
 {
-    uint32_t sub_id = d->sub_id_count > 0 ? d->sub_id[0] : 0;
-    return c->deliver.overtaken &&
-           broker_overtaken_has(c->deliver.overtaken, d->msg->topic, sub_id, /*after_mark=*/0);
+    return hash_str(topic, hash_u64(c->loop->broker->seed + c->deliver.replays->period));
+}
+
+void broker_retained_note_live(struct broker_conn *c, const struct codec_msg *msg)
+{
+    if (c->deliver.replays && !broker_retained_is_passed(c, msg))
+        broker_versions_set(&c->loop->deliver.live_versions, live_key(c, msg->topic),
+                            codec_msg_version(msg));
+}
+
+/* A page has version 7, and waits for room. Version 8 is stored and delivered meanwhile. It was matched after the
+ * page was read, so it has reached the new subscription too. */
+bool broker_retained_is_passed(const struct broker_conn *c, const struct codec_msg *msg)
+{
+    return c->deliver.replays &&
+           broker_versions_get(&c->loop->deliver.live_versions, live_key(c, msg->topic)) >
+               codec_msg_version(msg);
 }
 
 /* ---- replays ---- */
@@ -162,7 +195,7 @@ static bool filter_eq(const void *item, const void *key)
 static void retained_forget_filter(struct broker_retained *r)
 {
     if (!r->is_cancelled)
-        must(map_del(&r->conn->deliver.overtaken->by_filter, hash_str(r->filter.view, 0), r));
+        must(map_del(&r->conn->deliver.replays->by_filter, hash_str(r->filter.view, 0), r));
     r->is_cancelled = true;
 }
 
@@ -182,7 +215,7 @@ static void retained_free(struct broker_retained *r)
 
 void broker_retained_cancel(struct broker_conn *c, struct str filter)
 {
-    struct map *m = c->deliver.overtaken ? &c->deliver.overtaken->by_filter : NULL;
+    struct map *m = c->deliver.replays ? &c->deliver.replays->by_filter : NULL;
     struct broker_retained *r = m ? map_find(m, hash_str(filter, 0), filter_eq, &filter) : NULL;
     if (!r)
         return;
@@ -206,16 +239,16 @@ static struct broker_retained *retained_new(struct broker_conn *c, struct str_ow
 {
     struct broker_retained *r = mem_new(sizeof(*r));
     *r = (struct broker_retained){.conn = c, .filter = filter, .sub = *sub, .next_qos = sub->qos};
-    overtaken_ref(c);
+    replays_ref(c);
     broker_retained_cancel(c, filter.view);
-    map_put(&c->deliver.overtaken->by_filter, hash_str(filter.view, 0), r);
+    map_put(&c->deliver.replays->by_filter, hash_str(filter.view, 0), r);
     return r;
 }
 
 static void retained_wait(struct broker_retained *r)
 {
     r->is_waiting = true;
-    list_push_front(&r->conn->deliver.overtaken->waiting, &r->link);
+    list_push_front(&r->conn->deliver.replays->waiting, &r->link);
 }
 
 /* The position in the inbox. broker_retained_resume reads it. */
@@ -261,7 +294,7 @@ static uint64_t stored_count(const struct broker_conn *c)
            seq_distance(reader->known_seq, reader->inserted_seq) + reader->inserting;
 }
 
-/* Tells whether the session has got all stored messages. A purge leaves `replays` too high. */
+/* Tells whether the session has got all stored messages. A purge leaves in_inbox_count too high. */
 static bool has_caught_up(const struct broker_inbox_reader *reader)
 {
     return reader->inserting == 0 && reader->known_seq >= reader->inserted_seq &&
@@ -273,26 +306,25 @@ static bool has_caught_up(const struct broker_inbox_reader *reader)
  * messages begin only in an empty queue. */
 static bool has_inbox_room(struct broker_conn *c, uint64_t count, size_t cost)
 {
-    struct broker_overtaken *o = c->deliver.overtaken;
+    struct broker_replays *all = c->deliver.replays;
     struct stores_queue_limits max = broker_quota_queue_limits(c->loop, c->tenant);
     uint64_t stored = stored_count(c);
     if (stored == 0) {
-        o->bytes = 0;
+        all->bytes = 0;
         return true;
     }
-    return (o->replays < STORED_MAX || has_caught_up(c->deliver.reader)) &&
+    return (all->in_inbox_count < STORED_MAX || has_caught_up(c->deliver.reader)) &&
            (max.count_max == 0 || stored + count <= max.count_max / 2) &&
            (max.byte_max == 0 ||
-            (o->bytes > 0 && o->bytes + cost + MSG_OVERHEAD <= max.byte_max / 2));
+            (all->bytes > 0 && all->bytes + cost + MSG_OVERHEAD <= max.byte_max / 2));
 }
 
 /* Tells whether retained messages are in the queue of the connection. Live ones do not count, or
  * they could hold the replay up for ever. */
 static bool has_queued(const struct broker_conn *c)
 {
-    return c->deliver.total <
-               c->deliver.overtaken->queued_total + session_queue_count(c->session) &&
-           c->deliver.overtaken->queued_bytes > 0;
+    return c->deliver.total < c->deliver.replays->queued_total + session_queue_count(c->session) &&
+           c->deliver.replays->queued_bytes > 0;
 }
 
 /* Does the same as has_inbox_room for a message that goes to the connection directly. */
@@ -300,9 +332,9 @@ static bool has_conn_room(struct broker_conn *c, uint8_t qos, size_t cost)
 {
     struct session_out *out = broker_output_prepare(c);
     if (!has_queued(c))
-        c->deliver.overtaken->queued_bytes = 0;
+        c->deliver.replays->queued_bytes = 0;
     broker_conn_request_drained(c, out);
-    return !has_qos0_backlog(c) && c->deliver.overtaken->queued_bytes < QUEUED_BYTES_MAX &&
+    return !has_qos0_backlog(c) && c->deliver.replays->queued_bytes < QUEUED_BYTES_MAX &&
            session_has_spare_room(c->session, qos, cost, out);
 }
 
@@ -310,7 +342,7 @@ static bool has_conn_room(struct broker_conn *c, uint8_t qos, size_t cost)
 static bool has_room_for_page(const struct broker_retained *r)
 {
     struct broker_conn *c = r->conn;
-    if (has_queued(c) || (c->deliver.reader && c->deliver.overtaken->replays > 0 &&
+    if (has_queued(c) || (c->deliver.reader && c->deliver.replays->in_inbox_count > 0 &&
                           !has_caught_up(c->deliver.reader)))
         return false;
     return goes_through_inbox(c, r->next_qos) ? has_inbox_room(c, page_max(r), r->next_cost)
@@ -319,16 +351,28 @@ static bool has_room_for_page(const struct broker_retained *r)
 
 /* ---- one page ---- */
 
+/* A set of topics has their hashes in place of pointers. The map compares these. */
+static void *topic_item(struct str topic)
+{
+    return (void *)(uintptr_t)(hash_str(topic, 0) | 1);
+}
+
+static bool is_any(const void *item, const void *key)
+{
+    (void)item, (void)key;
+    return true;
+}
+
 static void start_first_pages(struct broker_conn *c);
 
 static void page_end(struct broker_retained *r)
 {
     struct broker_conn *c = r->conn;
     if (r->is_first) {
-        c->deliver.overtaken->first_page_bytes -= r->first_page_bytes;
+        c->deliver.replays->first_page_bytes -= r->first_page_bytes;
         start_first_pages(c);
     } else {
-        c->deliver.overtaken->has_later_page = false;
+        c->deliver.replays->has_later_page = false;
     }
 
     r->is_first = false;
@@ -337,7 +381,7 @@ static void page_end(struct broker_retained *r)
     } else {
         retained_wait(r);
         if (r->page.has_failed)
-            net_timer_set(c->loop->net, &c->deliver.overtaken->retry_timer,
+            net_timer_set(c->loop->net, &c->deliver.replays->retry_timer,
                           usec_add(broker_loop_now(c->loop), RETRY_USEC));
     }
     broker_retained_continue(c);
@@ -400,7 +444,7 @@ static void insert_done(void *arg, const struct stores_inserted *result)
     if (!is_ok && c->is_open && !r->page.has_failed)
         broker_report(c, EVENT_MATCH_RETAIN_ERROR, "");
     if (count == 0)
-        c->deliver.overtaken->replays -= c->deliver.overtaken->replays > 0;
+        c->deliver.replays->in_inbox_count -= c->deliver.replays->in_inbox_count > 0;
     if (count == 0 && !(is_ok && in->may_be_dropped && result->dropped)) {
         r->page.has_failed = true;
         r->messages_left++;
@@ -432,29 +476,19 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
     if (c->deliver.reader->inserting++ == 0 &&
         c->deliver.reader->inserted_seq < c->deliver.reader->known_seq)
         c->deliver.reader->inserted_seq = c->deliver.reader->known_seq;
-    /* The stored copy does not know when its subscription began, so any mark would withhold it. */
-    broker_overtaken_unmark(c->deliver.overtaken, msg->topic, r->sub.sub_id);
-    c->deliver.overtaken->replays++;
-    c->deliver.overtaken->bytes += codec_msg_cost(msg) + MSG_OVERHEAD;
+    c->deliver.replays->in_inbox_count++;
+    c->deliver.replays->bytes += codec_msg_cost(msg) + MSG_OVERHEAD;
     r->page.steps_left++;
     struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant),
                                  .is_replay = true,
                                  .is_awaited = true};
     struct insertion *in = mem_new(sizeof(*in));
-    *in = (struct insertion){r, broker_topics_item(msg->topic),
+    *in = (struct insertion){r, topic_item(msg->topic),
                              from.limits.byte_max > 0 &&
                                  codec_msg_cost(msg) + MSG_OVERHEAD > from.limits.byte_max};
     /* A refused message is no loss, as the page is repeated. */
     from.limits.is_rejecting = !in->may_be_dropped;
     stores_insert(c->loop->stores, c->tenant->name.view, &copy, &from, &to, 1, insert_done, in);
-}
-
-/* A retained message of QoS 0 passes the backlog of QoS 1 and 2, which may have older ones. */
-static void note_direct_delivery(const struct broker_retained *r, const struct codec_msg *msg)
-{
-    struct stores_delivery d = {
-        .msg = msg, .sub_id = &r->sub.sub_id, .sub_id_count = r->sub.sub_id != 0};
-    broker_recheck_note_stored(r->conn, &d, /*is_late=*/false);
 }
 
 /* Sends one retained message, stores it in the inbox, or skips it. Returns false if it must wait
@@ -467,7 +501,7 @@ static bool deliver_retained(struct broker_retained *r, const struct codec_msg *
         return true;
     if (r->sub.is_no_local && broker_conn_is_publisher(c, msg))
         return true;
-    if (broker_overtaken_has(c->deliver.overtaken, msg->topic, r->sub.sub_id, r->sub.since_mark))
+    if (broker_retained_is_passed(c, msg))
         return true;
     r->next_qos = qos;
     r->next_cost = codec_msg_cost(msg);
@@ -489,11 +523,10 @@ static bool deliver_retained(struct broker_retained *r, const struct codec_msg *
                                          .qos = r->sub.qos,
                                          .is_retained = true};
     (void)broker_deliver_one(c->loop, &send);
-    if (session_is_persistent(c->session))
-        note_direct_delivery(r, msg);
+    broker_recheck_note_replayed(c, msg);
     if (session_queue_count(c->session) > queued) {
-        c->deliver.overtaken->queued_bytes += r->next_cost;
-        c->deliver.overtaken->queued_total = c->deliver.total;
+        c->deliver.replays->queued_bytes += r->next_cost;
+        c->deliver.replays->queued_total = c->deliver.total;
     }
     return true;
 }
@@ -505,11 +538,12 @@ static void deliver_page(struct broker_retained *r, const struct stores_retained
     size_t i = 0;
     for (; i < page->msg_count && r->messages_left > 0; i++) {
         const struct codec_msg *msg = &page->msg[i];
-        if (broker_topics_has(&r->page.topics, broker_topics_item(msg->topic)))
+        void *topic = topic_item(msg->topic);
+        if (map_find(&r->page.topics, (uintptr_t)topic, is_any, NULL) != NULL)
             continue;
         if (!deliver_retained(r, msg))
             break;
-        broker_topics_add(&r->page.topics, broker_topics_item(msg->topic));
+        map_put(&r->page.topics, (uintptr_t)topic, topic);
         r->messages_left--;
         telemetry_metric_observe(m, METRIC_RETAIN_MATCHED, msg->topic.n + msg->payload.n, 1);
     }
@@ -535,17 +569,16 @@ static void on_page(void *arg, const struct stores_retained *page)
     else if (page->msg_count && is_first && c->is_open)
         broker_report(c, EVENT_RETAIN_MSG_MATCHED, "");
     if (is_first && page->outcome != OUTCOME_OK)
-        c->deliver.overtaken->first_page_outcome = page->outcome;
-    c->deliver.overtaken->read_count--;
+        c->deliver.replays->first_page_outcome = page->outcome;
+    c->deliver.replays->read_count--;
     r->page.steps_left = 1;
     r->page.has_failed = page->outcome != OUTCOME_OK || !is_wanted;
     if (!r->page.has_failed)
         deliver_page(r, page);
+    c->deliver.replays->first_page_count -= is_first;
     page_step_done(r);
-    if (is_first) {
-        c->deliver.retained_first_pages--;
+    if (is_first)
         broker_conn_resume_reading(c);
-    }
     broker_conn_unref(c);
 }
 
@@ -553,7 +586,7 @@ static void on_page(void *arg, const struct stores_retained *page)
 static void page_begin(struct broker_retained *r)
 {
     broker_conn_ref(r->conn);
-    r->conn->deliver.overtaken->read_count++;
+    r->conn->deliver.replays->read_count++;
 }
 
 static void request_page(struct broker_retained *r)
@@ -567,28 +600,28 @@ static void request_page(struct broker_retained *r)
  * save its position with a command that repeats the client identifier. */
 static void start_first_pages(struct broker_conn *c)
 {
-    struct broker_overtaken *o = c->deliver.overtaken;
-    if (o->is_starting)
+    struct broker_replays *all = c->deliver.replays;
+    if (all->is_starting)
         return;
 
-    o->is_starting = true;
-    while (!list_empty(&o->unstarted) && o->first_page_bytes < FIRST_PAGES_BYTES_MAX) {
+    all->is_starting = true;
+    while (!list_empty(&all->unstarted) && all->first_page_bytes < FIRST_PAGES_BYTES_MAX) {
         struct broker_retained *r =
-            container_of(list_pop_front(&o->unstarted), struct broker_retained, link);
-        o->first_page_bytes += r->first_page_bytes;
+            container_of(list_pop_front(&all->unstarted), struct broker_retained, link);
+        all->first_page_bytes += r->first_page_bytes;
         if (stores_is_stopping(c->loop->stores))
-            o->first_page_outcome = OUTCOME_E_STOPPED;
+            all->first_page_outcome = OUTCOME_E_STOPPED;
 
         /* Otherwise the client would wait for one timeout after the other. */
-        if (o->first_page_outcome != OUTCOME_OK)
-            on_page(r, &(struct stores_retained){.outcome = o->first_page_outcome});
+        if (all->first_page_outcome != OUTCOME_OK)
+            on_page(r, &(struct stores_retained){.outcome = all->first_page_outcome});
         else
             request_page(r);
     }
-    o->is_starting = false;
+    all->is_starting = false;
 
-    if (list_empty(&o->unstarted))
-        o->first_page_outcome = OUTCOME_OK;
+    if (list_empty(&all->unstarted))
+        all->first_page_outcome = OUTCOME_OK;
 }
 
 /* ---- functions for other files ---- */
@@ -609,15 +642,20 @@ void broker_retained_begin(struct broker_conn *c, struct str_owned filter,
     r->is_stored = session_is_persistent(c->session);
     r->is_first = true;
     broker_count(c->loop, c->tenant, METRIC_RETAIN_MATCH, 1);
-    c->deliver.retained_first_pages++;
+    c->deliver.replays->first_page_count++;
     broker_conn_packet_begin(c);
     page_begin(r);
 
     r->first_page_bytes = sizeof *r + filter.view.n;
     if (r->is_stored)
         r->first_page_bytes += session_client_id(c->session).n;
-    list_push_back(&c->deliver.overtaken->unstarted, &r->link);
+    list_push_back(&c->deliver.replays->unstarted, &r->link);
     start_first_pages(c);
+}
+
+uint32_t broker_replays_first_page_count(const struct broker_replays *all)
+{
+    return all->first_page_count;
 }
 
 void broker_retained_skip(struct broker_conn *c, struct str filter)
@@ -647,16 +685,16 @@ void broker_retained_resume(struct broker_conn *c, const struct stores_attached 
 
 void broker_retained_continue(struct broker_conn *c)
 {
-    struct broker_overtaken *o = c->deliver.overtaken;
-    if (likely(!o) || !c->is_open || o->has_later_page || net_timer_is_set(&o->retry_timer))
+    struct broker_replays *all = c->deliver.replays;
+    if (likely(!all) || !c->is_open || all->has_later_page || net_timer_is_set(&all->retry_timer))
         return;
-    struct broker_retained *r = list_first(&o->waiting, struct broker_retained, link);
+    struct broker_retained *r = list_first(&all->waiting, struct broker_retained, link);
     if (!r || !has_room_for_page(r))
         return;
 
     list_del(&r->link);
     r->is_waiting = false;
-    o->has_later_page = true;
+    all->has_later_page = true;
     if (r->is_complete) { /* only saving that has failed */
         broker_conn_packet_begin(c);
         save_position(r);
@@ -668,13 +706,13 @@ void broker_retained_continue(struct broker_conn *c)
 
 void broker_retained_drop(struct broker_conn *c)
 {
-    struct broker_overtaken *o = c->deliver.overtaken;
-    if (!o)
+    struct broker_replays *all = c->deliver.replays;
+    if (!all)
         return;
 
-    net_timer_del(c->loop->net, &o->retry_timer);
-    o->refs++;
-    list_pop_each (r, &o->waiting, struct broker_retained, link)
+    net_timer_del(c->loop->net, &all->retry_timer);
+    all->refs++;
+    list_pop_each (r, &all->waiting, struct broker_retained, link)
         retained_free(r);
     broker_retained_unwatch(c);
 }

@@ -9,8 +9,7 @@
 struct broker_retained_sub {
     uint8_t qos;
     bool is_no_local;
-    uint32_t sub_id;     /* 0: none */
-    uint64_t since_mark; /* of broker_retained_watch */
+    uint32_t sub_id; /* 0: none */
 };
 
 /* Sends all retained messages that match filter, page by page as the client takes them. The
@@ -32,26 +31,29 @@ void broker_retained_resume(struct broker_conn *c, const struct stores_attached 
 /* The client has unsubscribed: no further pages of this filter follow. */
 void broker_retained_cancel(struct broker_conn *c, struct str filter);
 
-/* Called in pairs: from SUBSCRIBE until the retained messages are requested. The result
- * separates the live messages before the SUBSCRIBE from later ones. */
-uint64_t broker_retained_watch(struct broker_conn *c);
+/* Called in pairs: from SUBSCRIBE until the retained messages are requested. */
+void broker_retained_watch(struct broker_conn *c);
 void broker_retained_unwatch(struct broker_conn *c);
 
-/* Tells whether a stored message was queued before the SUBSCRIBE, and so overtakes nothing. */
-bool broker_retained_is_backlog(const struct broker_conn *c, const struct stores_delivery *d);
+/* The connection has got a live message with RETAIN. Older retained messages of its topic must not follow. */
+void broker_retained_note_live(struct broker_conn *c, const struct codec_msg *msg);
+/* Tells whether this is such an older one. */
+bool broker_retained_is_passed(const struct broker_conn *c, const struct codec_msg *msg);
 
 /* Option of a stored delivery, beside DIST_OPTION_*: a retained message for a new subscription. */
 #define BROKER_OPTION_REPLAY 0x80u
 
-/* Was a newer live message of this topic delivered before such a stored delivery? */
-bool broker_retained_is_overtaken(const struct broker_conn *c, const struct stores_delivery *d);
 /* Such a delivery was sent or dropped. */
 void broker_retained_replay_done(struct broker_conn *c, const struct stores_delivery *d);
+
+uint32_t broker_replays_first_page_count(const struct broker_replays *all);
 
 /* The first pages that are being read. Later publishes of the client wait for them. */
 static inline uint32_t broker_retained_first_pages(const struct broker_conn *c)
 {
-    return c->deliver.retained_first_pages;
+    return unlikely(c->deliver.replays != NULL)
+               ? broker_replays_first_page_count(c->deliver.replays)
+               : 0;
 }
 
 /* Continues when the client has taken messages. */

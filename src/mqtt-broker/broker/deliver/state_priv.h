@@ -27,6 +27,16 @@ struct broker_loop_link {
     _Atomic usec_t busy_until;       /* its batches have lately taken several turns */
 };
 
+/* versions.c */
+struct broker_versions {
+    struct broker_version_generation {
+        struct broker_version_slot *slot;
+        size_t count, cap;
+        uint64_t highest;
+    } newer, older;
+    uint64_t forgotten; /* no key that the table has lost had a higher version */
+};
+
 struct broker_deliver_conn {
     /* Each delivery uses the first fields: see struct broker_conn. */
     uint64_t total;               /* messages to the client */
@@ -34,16 +44,16 @@ struct broker_deliver_conn {
     bool is_backlogged;           /* the queue is so long that publishers ask for room */
     bool is_without_backpressure; /* with is_backlogged: publishers do not wait for this receiver */
     bool is_asker;                /* as a publisher, it has asked for room */
-    uint32_t retained_first_pages;      /* that are being read for the client */
+    uint32_t member_changes;      /* counts SUBSCRIBE and UNSUBSCRIBE of shared subscriptions */
     struct broker_inbox_reader *reader; /* NULL: it has no inbox */
     struct broker_members *members;     /* NULL: it reads no shared subscription or named queue */
-    struct broker_overtaken *overtaken; /* while retained messages are read */
+    struct broker_replays *replays;     /* while retained messages are read */
+    uint64_t highest_version;           /* that recheck.c has noted for it, of any topic */
     struct broker_drops *drops;         /* NULL: none */
     struct list behind;  /* in the list of the loop while messages wait for the client */
     usec_t caught_up_at; /* when is_backlogged was last cleared */
     usec_t awaited_at;   /* when a publisher last waited for this subscriber, or had no need to */
-    uint32_t member_changes;          /* counts SUBSCRIBE and UNSUBSCRIBE of shared subscriptions */
-    struct {                          /* output.c */
+    struct {             /* output.c */
         uint32_t position, since_sec; /* the client has read so far, and no further since then */
     } large_output;
 };
@@ -59,11 +69,14 @@ struct broker_deliver_loop {
     struct broker_loop_link loop_link;
     struct broker_rechecks { /* recheck.c */
         struct map by_key;
-        struct list waiting;
+        struct list ready, delayed;
         struct net_timer timer;
         unsigned read_count;
-        struct broker_recheck_writer *writers; /* NULL: no message had RETAIN yet */
+        struct broker_versions versions;
     } rechecks;
+    struct broker_versions live_versions; /* that have passed replays (retained.c) */
+    uint64_t last_replay_period;
+    struct map undelivered;    /* undelivered.c, by conn_id */
     struct list behind;        /* connected subscribers with waiting messages */
     uint64_t backlogged_count; /* those with is_backlogged */
     struct {                   /* connections that take messages from queues of groups (member.c) */

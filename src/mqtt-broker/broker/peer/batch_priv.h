@@ -21,6 +21,7 @@ struct broker_peer_batch {
     uint64_t number;
     usec_t first_sent_at;
     bool awaits_reply;
+    bool wants_reply; /* although no publish waits for it */
     struct buf bytes; /* a header, and one record for each message */
     size_t header_len;
     struct broker_peer_message *message;

@@ -18,18 +18,12 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
+#include "broker/deliver/deliver_priv.h"
 #include "broker/peer/arrivals_priv.h"
 #include "cluster/cluster.h"
 #include "codec/cursor.h"
 
 #define MISSED "messages may have been missed while this node was cut off from the cluster"
-
-struct disconnect_request {
-    struct net_message message;
-    struct broker_loop *loop;
-    enum broker_missed who;
-    usec_t before;
-};
 
 /* Another node that this loop asks. */
 struct source {
@@ -58,23 +52,26 @@ void broker_contact_disconnect(struct broker_loop *l, enum broker_missed who, us
                  "%" PRIu64 " clients disconnected: " MISSED, count);
 }
 
-static void on_disconnect_request(struct net_loop *here, struct net_message *message)
-{
-    struct disconnect_request *req = container_of(message, struct disconnect_request, message);
-    (void)here;
-    broker_contact_disconnect(req->loop, req->who, req->before);
-    mem_free(req);
-}
-
+/* The report takes the way of the messages behind it, so that each loop gets it before them. */
 void broker_contact_on_missed_report(struct broker_loop *l, enum broker_missed who, usec_t ago)
 {
-    for (unsigned i = 0; i < l->broker->loop_count; i++) {
-        struct disconnect_request *req = mem_new(sizeof *req);
-        req->loop = &l->broker->loop[i];
-        req->who = who;
-        req->before = usec_until(ago, net_clock_now());
-        net_loop_post(l->net, req->loop->net, &req->message, on_disconnect_request);
-    }
+    usec_t before = usec_until(ago, net_clock_now());
+    struct codec_msg empty = {
+        .topic = STR(""), .payload = STR(""), .props = STR(""), .publisher = STR("")};
+    struct broker_loop_link_send report = {.msg = &empty, .conn_id = before, .qos = (uint8_t)who};
+    for (unsigned i = 0; i < l->broker->loop_count; i++)
+        if (i != l->index)
+            broker_loop_link_put(l, i, &report);
+    broker_contact_disconnect(l, who, before);
+}
+
+void broker_contact_receive_from_loop(struct broker_loop *l,
+                                      const struct broker_loop_link_send *send)
+{
+    if (likely(send->tenant != NULL))
+        broker_deliver_from_loop(l, send);
+    else
+        broker_contact_disconnect(l, (enum broker_missed)send->qos, /*before=*/send->conn_id);
 }
 
 /* reported_at: not later than the moment of the report. */
@@ -90,7 +87,7 @@ static void end_moved_conns(struct broker_loop *l, struct str report, usec_t rep
         if (usec_until(age, reported_at) <= c->opened_at)
             continue;
         c->peer.has_moved = true;
-        if (c->packets_in_progress > 0)
+        if (c->refs > 0)
             stores_cancel(l->stores, c->conn_id);
         if (c->is_open)
             broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_SESSION_TAKEN_OVER);

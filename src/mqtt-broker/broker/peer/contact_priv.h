@@ -29,6 +29,9 @@ static inline bool broker_contact_has_moved(const struct broker_conn *c)
 /* Another node reports that this process has missed messages, most recently `ago` microseconds ago. */
 void broker_contact_on_missed_report(struct broker_loop *l, enum broker_missed who, usec_t ago);
 
+/* Takes what other loops send: messages, and without a tenant such reports. */
+broker_loop_link_receive broker_contact_receive_from_loop;
+
 /* Disconnects the clients of this loop that connected before this moment and may have missed a message. */
 void broker_contact_disconnect(struct broker_loop *l, enum broker_missed who, usec_t before);
 

@@ -17,8 +17,9 @@
  *
  * Messages do not wait for a process that is taken for dead. Such a process may only have hung or
  * been cut off. When it is back, it is told that it has missed messages, and disconnects the clients
- * concerned (contact.c). The messages are not kept, as they would arrive after newer ones of the
- * same publishers. A loop that was cut off itself reports nothing: it would disconnect the clients of
+ * concerned (contact.c). That report comes before any later message, so no subscriber sees the gap. The
+ * messages are not kept, as they would arrive after newer ones of the
+ * same publishers. A loop that was cut off or sick itself reports nothing: it would disconnect the clients of
  * the healthy majority.
  *
  * 1. done is called once for each message that was accepted with it.
@@ -70,13 +71,13 @@ enum forward_state {
     FORWARD_PROBING, /* the first batch was repeated, and the others wait for its reply */
 };
 
-/* The state of sending to one process of another node. */
 /* The messages that some subscribers of the process have missed. */
 struct missed {
     struct broker_forward *forward;
     usec_t at; /* the last of them; 0: the process knows of all */
 };
 
+/* The state of sending to one process of another node. */
 struct broker_forward {
     struct list link; /* in `forwards` of the loop */
     struct broker_loop *loop;
@@ -93,7 +94,8 @@ struct broker_forward {
     usec_t watched_until;                  /* even if no publish waits */
     bool has_backlog;                      /* as of the last reply */
     usec_t narrow_until;                   /* a reply was late: the link works, but is too slow */
-    struct list waiters; /* broker_forward_waiter, in the order of their batches */
+    /* broker_forward_waiter, in the order of their batches: of broker_forward_await and _confirm */
+    struct list waiters, confirmations;
     struct missed missed[BROKER_MISSED_COUNT];
     struct broker_reach *reach; /* NULL: no reply was late yet */
     struct net_timer retry_timer, confirm_timer, watch_timer;
@@ -179,10 +181,10 @@ static void schedule_retry(struct broker_forward *f, usec_t delay)
     net_timer_set_by(f->loop->net, &f->retry_timer, usec_add(broker_loop_now(f->loop), delay));
 }
 
-static void waiters_end(struct broker_forward *f, uint64_t last_number)
+static void waiters_end(struct broker_forward *f, struct list *waiters, uint64_t last_number)
 {
     for (struct broker_forward_waiter *w;
-         (w = list_first(&f->waiters, struct broker_forward_waiter, link)) &&
+         (w = list_first(waiters, struct broker_forward_waiter, link)) &&
          w->batch_number <= last_number;) {
         list_del(&w->link);
         w->done(f->loop, w);
@@ -196,6 +198,16 @@ static bool may_slow_publishers(const struct broker_forward *f)
     usec_t now = broker_loop_now(f->loop);
     bool is_in_burst = f->state == FORWARD_FLOWING && now < f->progress_at + BURST_USEC;
     return (now < f->narrow_until || is_in_burst) && must_wait(f) && !seems_dead(f);
+}
+
+static bool is_idle(const struct broker_forward *f)
+{
+    return list_empty(&f->sent) && list_empty(&f->unsent) && !f->open;
+}
+
+static bool is_worth_waiting_for(const struct broker_forward *f)
+{
+    return !is_idle(f) && must_wait(f) && !seems_dead(f);
 }
 
 static void mark_broken(struct broker_forward *f)
@@ -236,10 +248,10 @@ static struct cluster_call call_of(const struct broker_loop *l, const struct uui
                                  .may_relay = true};
 }
 
-/* An empty batch is sent only for its reply. */
 static bool needs_reply(const struct broker_forward *f, const struct broker_peer_batch *b)
 {
-    if (b->awaited_count > 0 || b->message_count == 0 || f->state == FORWARD_PROBING)
+    if (b->awaited_count > 0 || b->message_count == 0 || b->wants_reply ||
+        f->state == FORWARD_PROBING)
         return true;
     return f->cast_bytes + b->bytes.n >= CONFIRM_BYTES;
 }
@@ -312,7 +324,8 @@ static void on_reply(void *arg, int outcome, struct str reply)
     f->progress_at = broker_loop_now(f->loop);
     if (f->progress_at > b->first_sent_at + LATE_REPLY_USEC && f->unawaited_bytes > BACKLOG_BYTES)
         f->narrow_until = f->progress_at + LATELY_USEC;
-    waiters_end(f, b->number);
+    waiters_end(f, &f->waiters, b->number);
+    waiters_end(f, &f->confirmations, b->number);
 
     list_each_item (earlier, &f->sent, struct broker_peer_batch, link) {
         if (earlier == b)
@@ -353,15 +366,17 @@ static void open_send(struct broker_forward *f)
         net_timer_set(f->loop->net, &f->watch_timer, broker_loop_now(f->loop) + WATCH_USEC);
 }
 
+static void request_reply(struct broker_forward *f)
+{
+    open_ensure(f)->wants_reply = true;
+}
+
 static void on_confirm_timer(void *arg, usec_t now)
 {
     struct broker_forward *f = arg;
     (void)now;
-    if (f->cast_bytes == 0 || f->state != FORWARD_FLOWING)
-        return;
-
-    f->cast_bytes = CONFIRM_BYTES;
-    (void)open_ensure(f);
+    if (f->cast_bytes > 0 && f->state == FORWARD_FLOWING)
+        request_reply(f);
 }
 
 /* ---- reports of missed messages ---- */
@@ -373,7 +388,8 @@ static void on_report_done(void *arg, enum broker_result result)
         note_missed(missed->forward, (enum broker_missed)(missed - missed->forward->missed));
 }
 
-static void send_missed_report(struct broker_forward *f, enum broker_missed who)
+static void add_missed_report(struct broker_forward *f, enum broker_missed who,
+                              struct broker_peer_batch *b)
 {
     static const struct broker_forward_ops ops = {.done = on_report_done};
     struct buf ago = {0};
@@ -383,7 +399,7 @@ static void send_missed_report(struct broker_forward *f, enum broker_missed who)
     struct codec_msg msg = {
         .topic = STR("missed"), .payload = buf_str(&ago), .props = STR(""), .publisher = STR("")};
     struct broker_peer_record r = {.tenant = BROKER_PEER_MISSED, .qos = (uint8_t)who, .msg = &msg};
-    broker_peer_batch_add(open_ensure(f), &r,
+    broker_peer_batch_add(b, &r,
                           &(struct broker_peer_message){.ops = &ops, .arg = &f->missed[who]});
     buf_deinit(&ago);
 }
@@ -400,7 +416,7 @@ static void report_missed(struct broker_forward *f, enum broker_missed who)
         is_back =
             is_back && !is_unresponsive(f->loop, &f->node) && !broker_reach_is_silent(f->reach);
     if (is_back)
-        send_missed_report(f, who);
+        add_missed_report(f, who, open_ensure(f));
     else
         schedule_retry(f, DEAD_CHECK_USEC);
 }
@@ -430,11 +446,15 @@ static void on_watch_timer(void *arg, usec_t now)
 {
     struct broker_forward *f = arg;
     if (!list_empty(&f->waiters) && !may_slow_publishers(f))
-        waiters_end(f, UINT64_MAX);
-    if (!list_empty(&f->waiters))
+        waiters_end(f, &f->waiters, UINT64_MAX);
+    if (!list_empty(&f->confirmations) && !is_worth_waiting_for(f))
+        waiters_end(f, &f->confirmations, UINT64_MAX);
+    if (!list_empty(&f->waiters) || !list_empty(&f->confirmations))
         net_timer_set(f->loop->net, &f->watch_timer, now + WATCH_USEC);
 
-    if (f->awaited_bytes == 0 && now >= f->watched_until && !broker_reach_is_silent(f->reach)) {
+    bool is_awaited =
+        f->awaited_bytes > 0 || now < f->watched_until || !list_empty(&f->confirmations);
+    if (!is_awaited && !broker_reach_is_silent(f->reach)) {
         f->reach = broker_reach_free(f->reach);
         return;
     }
@@ -467,6 +487,8 @@ static void abandon_all(struct broker_forward *f)
 {
     struct list abandoned;
     list_init(&abandoned);
+    if (f->open != NULL) /* its messages would follow the gap */
+        open_send(f);
     list_pop_each (b, &f->unsent, struct broker_peer_batch, link)
         list_push_back(&abandoned, &b->link);
 
@@ -519,13 +541,17 @@ static void remove_messages(struct broker_forward *f, struct broker_peer_batch *
     else if (b->awaited_count > 0)
         broker_peer_batch_remove(b, is_obsolete, NULL, removed->obsolete);
 
-    if (is_given_up && b->message_count > b->awaited_count && !was_absent)
-        note_missed(f, BROKER_MISSED_BY_ALL);
+    bool leaves_gap = is_given_up && b->message_count > b->awaited_count && !was_absent &&
+                      contact_is_view_reliable(broker_contact_get(f->loop), net_clock_now());
     if (is_given_up)
         broker_peer_batch_remove(b, is_unawaited, NULL, removed->lost);
     else if (was_absent && !broker_contact_is_absent(f->loop))
         broker_peer_batch_remove(b, is_of_ended_connection, f->loop, removed->lost);
 
+    if (leaves_gap) {
+        note_missed(f, BROKER_MISSED_BY_ALL);
+        add_missed_report(f, BROKER_MISSED_BY_ALL, b);
+    }
     bytes_add(f, b);
 }
 
@@ -585,7 +611,8 @@ static void recover(struct broker_forward *f)
 
 static void forward_free(struct broker_forward *f)
 {
-    waiters_end(f, UINT64_MAX);
+    waiters_end(f, &f->waiters, UINT64_MAX);
+    waiters_end(f, &f->confirmations, UINT64_MAX);
     net_timer_del(f->loop->net, &f->retry_timer);
     net_timer_del(f->loop->net, &f->confirm_timer);
     net_timer_del(f->loop->net, &f->watch_timer);
@@ -604,8 +631,7 @@ static void on_retry_timer(void *arg, usec_t now)
         recover(f);
     send_unsent(f);
 
-    bool is_idle = list_empty(&f->sent) && list_empty(&f->unsent) && !f->open;
-    if (is_idle && is_gone_for_good(f->loop, &f->node, f->epoch)) {
+    if (is_idle(f) && is_gone_for_good(f->loop, &f->node, f->epoch)) {
         forward_free(f);
         return;
     }
@@ -636,6 +662,7 @@ static struct broker_forward *forward_ensure(struct broker_loop *l, const struct
     list_init(&f->sent);
     list_init(&f->unsent);
     list_init(&f->waiters);
+    list_init(&f->confirmations);
     net_timer_init(&f->retry_timer, on_retry_timer, f);
     net_timer_init(&f->confirm_timer, on_confirm_timer, f);
     net_timer_init(&f->watch_timer, on_watch_timer, f);
@@ -657,11 +684,11 @@ bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to)
 
 /* Too much QoS 0 waits for the process. If it still confirms batches, that is overload, which drops
  * QoS 0 on any broker. Otherwise it hangs or is cut off. */
-static void drop_unawaited(struct broker_forward *f)
+static void drop_unawaited(struct broker_forward *f, const struct codec_msg *msg)
 {
     bool is_silent = usec_until(f->progress_at, broker_loop_now(f->loop)) > CONTACT_REPORT_USEC;
     bool was_absent = broker_contact_is_absent(f->loop) || f->absent_at >= f->progress_at;
-    if (is_silent && !was_absent)
+    if ((is_silent && !was_absent) || msg->qos > 0)
         note_missed(f, BROKER_MISSED_BY_ALL);
 }
 
@@ -676,12 +703,17 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
     if (ops && f->awaited_bytes > AWAITED_BYTES_MAX)
         return false;
     if (!ops && f->unawaited_bytes > UNAWAITED_BYTES_MAX >> (2 * l->pressure)) {
-        drop_unawaited(f);
+        drop_unawaited(f, send->msg);
         return false;
     }
 
     if (f->open && f->open->bytes.n + codec_msg_cost(send->msg) > BATCH_BYTES_MAX)
         open_send(f);
+
+    /* The process was taken for dead, and has missed order 5. Its subscribers must be gone before order 6. */
+    if (unlikely(f->missed[BROKER_MISSED_BY_ALL].at != 0))
+        add_missed_report(f, BROKER_MISSED_BY_ALL, open_ensure(f));
+
     struct broker_peer_record r = {
         send->tenant->name.view, send->conn_id, send->sub_id, send->qos, send->flags, send->msg};
     struct broker_peer_message message = {.ops = ops, .arg = arg};
@@ -713,6 +745,23 @@ void broker_forward_await(struct broker_loop *l, const struct dist_node *to,
     w->batch_number = f->last_number + (f->open != NULL);
     list_push_back(&f->waiters, &w->link);
     net_timer_set_by(l->net, &f->watch_timer, broker_loop_now(l) + WATCH_USEC);
+}
+
+void broker_forward_confirm(struct broker_loop *l,
+                            struct broker_forward_waiter *(*make)(void *arg,
+                                                                  const struct uuid *node),
+                            void *arg)
+{
+    list_each_item (f, &l->peer.forwards, struct broker_forward, link) {
+        struct broker_forward_waiter *w = is_worth_waiting_for(f) ? make(arg, &f->node) : NULL;
+        if (w == NULL)
+            continue;
+
+        request_reply(f);
+        w->batch_number = f->last_number + 1;
+        list_push_back(&f->confirmations, &w->link);
+        net_timer_set_by(l->net, &f->watch_timer, broker_loop_now(l) + WATCH_USEC);
+    }
 }
 
 bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to)
@@ -747,8 +796,16 @@ bool broker_forward_ask(struct broker_loop *l, const struct dist_node *to,
 void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to,
                                 enum broker_missed who)
 {
-    if (broker_peer_view(l) && !is_gone_for_good(l, &to->uuid, to->epoch))
-        note_missed(forward_ensure(l, to), who);
+    if (!broker_peer_view(l) || is_gone_for_good(l, &to->uuid, to->epoch))
+        return;
+
+    /* Nobody waits for order 5, so the will of its publisher may pass it on the link from another node. */
+    struct broker_forward *f = forward_ensure(l, to);
+    if (who == BROKER_MISSED_BY_ACKNOWLEDGING && f->missed[who].at == 0) {
+        note_missed(f, who);
+        add_missed_report(f, who, open_ensure(f));
+    }
+    note_missed(f, who);
 }
 
 void broker_forward_flush(struct broker_loop *l)

@@ -40,6 +40,13 @@ struct broker_forward_waiter {
 void broker_forward_await(struct broker_loop *l, const struct dist_node *to,
                           struct broker_forward_waiter *w);
 
+/* Offers a waiter for each node that has not confirmed all messages of this loop, and that publishes wait for.
+ * make returns NULL to decline. Its done is called later: when the node has these messages, or has failed. */
+void broker_forward_confirm(struct broker_loop *l,
+                            struct broker_forward_waiter *(*make)(void *arg,
+                                                                  const struct uuid *node),
+                            void *arg);
+
 /* Tells whether that node has reported a subscriber with a backlog, or is behind with the batches
  * of this loop. */
 bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to);

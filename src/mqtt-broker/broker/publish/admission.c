@@ -11,7 +11,7 @@
 #include "broker/deliver/loop_link_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/publish/estimate_priv.h"
-#include "broker/publish/publishing_priv.h"
+#include "broker/publish/order_priv.h"
 #include "broker/publish/slowed_priv.h"
 #include "codec/cursor.h"
 #include "net/pace.h"
@@ -386,7 +386,7 @@ void broker_admission_plan_broadcast(struct broker_waiting *w, size_t receiver_c
 void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t receiver_count)
 {
     struct broker_waiting *w = p->waiting;
-    struct broker_conn *c = w->publisher;
+    struct broker_conn *c = w->conn;
     struct gate_ticket *ticket = &w->ticket[BROKER_GATE_STORES];
     if (c)
         (void)flow_ensure(c, BROKER_GATE_STORES);
@@ -411,9 +411,6 @@ void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t 
     if (!c)
         return;
 
-    /* Even with QoS 0, the will and the next connection of the client must come after it. */
-    if (w->broadcast_cost == 0)
-        broker_conn_packet_begin(c);
     uint64_t cost = receiver_count * RECEIVER_COST + w->len;
     w->broadcast_cost += cost;
     c->publish.flows->broadcast_cost += cost;
@@ -422,11 +419,10 @@ void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t 
 
 void broker_admission_end_broadcast(const struct broker_waiting *w)
 {
-    struct broker_conn *c = w->publisher;
+    struct broker_conn *c = w->conn;
     c->publish.flows->broadcast_cost -= w->broadcast_cost;
     if (c->is_open)
         broker_conn_resume_reading(c);
-    broker_conn_packet_end(c);
 }
 
 static void loops_caught_up(struct broker_loop *l, void *arg)
@@ -464,6 +460,7 @@ bool broker_admission_send_to_loop(const struct broker_publishing *p, unsigned t
         return false;
 
     broker_loop_link_put(p->loop, to, send);
+    broker_order_note_sent_to_loop(p->conn);
     if (has_passed_gate && unlikely(broker_loop_link_is_behind(p->loop, to, p->conn, p->msg)))
         charge_for_loop(p);
     return true;

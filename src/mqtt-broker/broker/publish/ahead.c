@@ -1,7 +1,7 @@
 /* Sends a large payload ahead of its message (cluster/parcel.h).
  *
- * The publish waits in the same queue as one that asks for room, so later messages of its client stay
- * behind it. The receivers are matched again afterwards. A node that has no parcel by then gets the
+ * The publish waits in the queue of its publisher, so later messages of its client stay behind it.
+ * The receivers are matched again afterwards. A node that has no parcel by then gets the
  * whole message in the usual way.
  *
  * No gate holds such a message on its way, so it counts as a large packet of its tenant until it has ended.
@@ -15,7 +15,7 @@
 #include "broker/admit/limit_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/publish/admission_priv.h"
-#include "broker/publish/order_priv.h"
+#include "broker/publish/queue_priv.h"
 #include "broker/publish/share_priv.h"
 #include "dist/index.h"
 #include "stores/place.h"
@@ -26,7 +26,6 @@
 
 struct broker_ahead {
     struct broker_waiting *waiting;
-    broker_room_answered *answered;
     struct cluster_parcel *parcel;
     struct broker_flows flows; /* its place at the gate */
     size_t charged_bytes;
@@ -58,57 +57,61 @@ static void go_on(struct broker_flows *flows)
 {
     struct broker_ahead *a = container_of(flows, struct broker_ahead, flows);
     struct broker_waiting *w = a->waiting;
-    struct broker_conn *c = w->publisher;
+    struct broker_conn *c = w->conn;
     if (c) {
-        c->publish.queues->ahead_bytes -= w->msg->payload.n;
+        c->publish.publisher->ahead_bytes -= w->msg->payload.n;
         broker_conn_resume_reading(c);
     }
-    if (--w->room_question_count == 0)
-        a->answered(w);
+    broker_queue_meet(w, BROKER_NEED_PARCEL);
 }
 
 static void on_arrived(void *arg)
 {
     struct broker_ahead *a = arg;
-    bool must_ask = a->is_for_stores && a->waiting->publisher != NULL;
+    bool must_ask = a->is_for_stores && a->waiting->conn != NULL;
     if (!must_ask || broker_admission_ask_stores(a->waiting, &a->flows))
         go_on(&a->flows);
 }
 
-bool broker_ahead_start(struct broker_publishing *p, broker_room_answered *answered)
+bool broker_ahead_is_needed(const struct broker_publishing *p)
 {
     struct stores_places places = {.client = p->loop->stores, .tenant = p->tenant->name.view};
     if (!stores_places_are_needed(p->loop->stores, p->msg->payload.n))
         return false;
-    bool is_for_stores = places_collect(p, &places);
-    if (places.count == 0)
-        return false;
 
-    struct broker_waiting *w = broker_waiting_ensure(p);
-    if (!w->msg)
-        w->msg = codec_msg_dup(p->msg);
-    w->room_question_count++;
-    if (p->conn)
-        broker_order_queues_ensure(p->conn)->ahead_bytes += w->msg->payload.n;
+    (void)places_collect(p, &places);
+    return places.count > 0;
+}
+
+void broker_ahead_send(struct broker_waiting *w)
+{
+    struct broker_publishing p = broker_publishing_resume(w);
+    struct stores_places places = {.client = w->loop->stores, .tenant = w->tenant->name.view};
+    if (!stores_places_are_needed(w->loop->stores, w->msg->payload.n))
+        return;
+    bool is_for_stores = places_collect(&p, &places);
+    if (places.count == 0)
+        return;
+
+    w->needs |= BROKER_NEED_PARCEL;
+    w->publisher->ahead_bytes += w->msg->payload.n;
 
     struct broker_ahead *a = w->ahead = mem_new(sizeof *a);
     a->waiting = w;
-    a->answered = answered;
     a->flows.on_turn = go_on;
     a->is_for_stores = is_for_stores;
     if (!w->has_waited_for_room) {
         a->charged_bytes = w->msg->payload.n;
-        broker_limit_keep_message(w->tenant, w->publisher, a->charged_bytes);
-        broker_limit_begin_transfer(w->tenant, w->publisher);
+        broker_limit_keep_message(w->tenant, w->conn, a->charged_bytes);
+        broker_limit_begin_transfer(w->tenant, w->conn);
     }
     a->parcel = stores_places_send(&places, w->msg->payload, on_arrived, a);
-    return true;
 }
 
 bool broker_ahead_is_full(const struct broker_conn *c)
 {
-    return broker_ahead_is_sending(c) && (c->publish.queues->ahead_bytes >= AHEAD_BYTES_MAX ||
-                                          c->publish.queues->receiving_count >= BEHIND_COUNT_MAX);
+    return broker_ahead_is_sending(c) && (c->publish.publisher->ahead_bytes >= AHEAD_BYTES_MAX ||
+                                          c->publish.publisher->count >= BEHIND_COUNT_MAX);
 }
 
 void broker_ahead_end_charge(struct broker_ahead *a)
@@ -116,7 +119,7 @@ void broker_ahead_end_charge(struct broker_ahead *a)
     if (!a || a->charged_bytes == 0)
         return;
 
-    broker_limit_release_message(a->waiting->tenant, a->waiting->publisher, a->charged_bytes);
+    broker_limit_release_message(a->waiting->tenant, a->waiting->conn, a->charged_bytes);
     broker_limit_end_transfer(a->waiting->tenant);
     a->charged_bytes = 0;
 }

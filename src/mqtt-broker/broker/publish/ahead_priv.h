@@ -3,22 +3,24 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "broker/publish/room_priv.h"
+#include "broker/publish/publishing_priv.h"
 #include "cluster/parcel.h"
 
-bool broker_ahead_start(struct broker_publishing *p, broker_room_answered *answered);
-
-/* True: the publish must wait for `answered`, as after broker_room_ask. */
-static inline bool broker_ahead_send(struct broker_publishing *p, broker_room_answered *answered)
+static inline bool broker_ahead_is_large(const struct codec_msg *msg)
 {
-    return unlikely(p->msg->payload.n >= CLUSTER_PARCEL_BYTES_MIN) &&
-           broker_ahead_start(p, answered);
+    return unlikely(msg->payload.n >= CLUSTER_PARCEL_BYTES_MIN);
 }
+
+/* Tells whether such a payload has to go ahead to another node. */
+bool broker_ahead_is_needed(const struct broker_publishing *p);
+
+/* If so, sends it for a message that has joined the queue of its publisher, and adds BROKER_NEED_PARCEL. */
+void broker_ahead_send(struct broker_waiting *w);
 
 /* Tells whether a payload of c is on its way. */
 static inline bool broker_ahead_is_sending(const struct broker_conn *c)
 {
-    return c->publish.queues && c->publish.queues->ahead_bytes > 0;
+    return c->publish.publisher && c->publish.publisher->ahead_bytes > 0;
 }
 
 /* Tells whether its next PUBLISH must stay unread. */

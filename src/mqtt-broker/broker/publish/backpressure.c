@@ -19,7 +19,7 @@
 #include "broker/deliver/backlog_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/peer/peer_priv.h"
-#include "broker/publish/order_priv.h"
+#include "broker/publish/queue_priv.h"
 #include "dist/index.h"
 
 #define REPEAT_USEC_MIN (5 * USEC_MSEC)
@@ -197,7 +197,7 @@ bool broker_backpressure_is_blocked(const struct broker_conn *c)
 {
     const struct broker_backpressure *b = c->publish.backpressure;
     return (b->is_asking && b->credit_bytes == 0) ||
-           (b->is_single_step && broker_order_has_unmatched(c));
+           (b->is_single_step && broker_queue_has_messages(c));
 }
 
 void broker_backpressure_drop(struct broker_conn *c)

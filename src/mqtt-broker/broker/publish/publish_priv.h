@@ -24,7 +24,7 @@ struct broker_publish_done {
     const struct telemetry_event_client *from;
     /* Only for wills. Asked when the message is routed after a wait, or repeated: false drops it. */
     bool (*is_needed)(void *arg);
-    uint64_t alive_hlc; /* of a will, as in struct stores_retain_rules */
+    uint64_t alive_hlc, claim; /* of a will, as in struct stores_will and its origin */
     /* Instead of fn, if the broker is freed while the message waits at a gate. May be NULL. */
     void (*abandon)(void *arg);
     struct str assigned; /* of a will, as in struct stores_will; valid until fn is called */

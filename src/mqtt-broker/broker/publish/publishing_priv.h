@@ -10,19 +10,24 @@ struct broker_ahead;
 struct broker_loop_link_send;
 struct broker_lookup;
 
-/* A publish that outlasts the call that began it. It waits for its deliveries, and a stay in a queue is
- * one of them. It is in at most one of these queues, and passes them in this order:
- *
- *   receiving  of its connection: the inbox stores the packet identifier, a queue may be full, or a large
- *              payload goes ahead (publish.c)
- *   ordered    of its connection: the retain store, or a pending subscription (order.c)
- *   held       of its loop: the index is not usable (held_publish.c) */
+/* The answers that a message in the queue of its publisher may wait for (queue.c). */
+enum broker_need {
+    BROKER_NEED_EXCHANGE =
+        1,                /* the inbox of the publisher stores the packet identifier (exchange.c) */
+    BROKER_NEED_ROOM = 2, /* stored queues that may be full (room.c) */
+    BROKER_NEED_PARCEL = 4, /* a large payload is on its way to other nodes (ahead.c) */
+    BROKER_NEED_RETAIN = 8, /* the retain store (retain_write.c) */
+};
+/* Until it has these, a message has no effect, and may still be refused to everybody. */
+#define BROKER_NEEDS_TO_START (BROKER_NEED_EXCHANGE | BROKER_NEED_ROOM | BROKER_NEED_PARCEL)
+
+/* A publish that outlasts the call that began it. It waits for its deliveries, and a stay in the queue of
+ * its publisher is one of them. */
 struct broker_waiting {
-    struct broker_conn *conn;      /* gets the acknowledgement; NULL: none is due */
-    struct broker_conn *publisher; /* NULL: no connected client */
+    struct broker_conn *conn; /* NULL: no connected client has published it */
     struct broker_loop *loop;
     struct broker_tenant *tenant;
-    uint64_t token;                  /* names the publish in the session of the publisher */
+    uint64_t token; /* names the publish in the session; 0: no acknowledgement is due */
     struct broker_publish_done done; /* for a message without a connection */
     struct gate_ticket ticket[BROKER_GATE_COUNT];
     uint64_t broadcast_cost; /* its part of broker_flows.broadcast_cost */
@@ -30,39 +35,39 @@ struct broker_waiting {
     usec_t began;
     usec_t patience; /* from `began` on, for all its commits together */
     usec_t first_commit_at;
+    size_t len; /* bytes of topic and payload */
     uint32_t deliveries_left;
-    uint32_t dropped;             /* persistent sessions whose queue was full */
-    uint32_t room_question_count; /* a payload that goes ahead counts as one */
-    struct broker_ahead *ahead;
+    uint32_t dropped; /* persistent sessions whose queue was full */
     enum broker_result result;
-    enum broker_result room_result; /* of room.c; with an error, nobody gets the message */
     uint8_t qos;
     bool is_retain;
-    bool may_be_delivered;    /* a receiver may have the message although the publish failed */
-    bool must_repeat;         /* disconnect the client instead of refusing the message */
+    bool may_be_delivered; /* a receiver may have the message although the publish failed */
+    bool may_be_retained;  /* so may the retain store */
+    bool must_repeat;      /* disconnect the client instead of refusing the message */
+
+    /* The other fields are for a message that has joined a queue. */
+    struct broker_publisher *publisher; /* NULL: it is not in the queue, or no longer */
+    struct list link;
+    struct codec_msg *msg; /* a copy */
+    uint64_t number;       /* grows with each message that joins a queue of the loop */
+    uint64_t pending_last; /* number of the last pending subscription that applies to it */
+    usec_t started_at;
+    enum broker_result refusal; /* not BROKER_OK: nobody gets the message */
+    uint8_t needs;              /* enum broker_need */
+    bool is_started;
+    bool is_behind_failure;   /* that is the reason for its refusal */
+    bool is_refused_for_room; /* or this, also for the failed message before it */
+    bool is_obsolete;         /* a will that the next connection of its client has passed */
+    bool is_from_store;       /* a retained message that is stored already */
     bool may_find_no_room;    /* a queue that is nearly full may still refuse it */
-    bool holds_up_later;      /* for that reason */
     bool has_waited_for_room; /* room.c has charged it */
-    bool is_ready;            /* the store that it waits for in its queue has answered */
-    size_t len;               /* bytes of topic and payload */
-    struct codec_msg *msg;    /* a copy, since broker_publishing_wait */
-    struct list link;         /* in its queue */
-    struct stores_exchange exchange; /* the answer of the inbox about the packet identifier */
+    uint32_t room_question_count;
+    uint16_t packet_id;              /* if the inbox of the publisher stores it; else 0 */
+    struct stores_exchange exchange; /* the answer of the inbox about that */
     struct str_owned assigned;       /* a copy of that part of it */
-    struct {
-        struct list
-            unmatched; /* in the list of the loop while it waits for a pending subscription or a turn */
-        uint64_t pending_last;     /* number of the last subscription that applies to the message */
-        uint64_t sent_at;          /* time (hlc) of a retained message in the store */
-        enum broker_result result; /* of the retain store */
-        bool
-            is_superseded; /* its client has published a later message for the topic at another node */
-    } ordered;
-    struct {
-        usec_t since;
-        struct broker_lookup *lookup; /* NULL: the index was complete when the message came */
-    } held;
-    uint16_t packet_id; /* if the inbox of the publisher stores it; else 0 */
+    struct broker_ahead *ahead;
+    struct broker_lookup *lookup; /* NULL: the index of this node was never partial */
+
     uint32_t topic_len;
     char topic[]; /* for reports */
 };
@@ -98,6 +103,8 @@ void broker_waiting_free(struct broker_waiting *w);
 
 /* Begins a delivery to so many queues, as stores_receivers_weight counts them. End it with broker_delivery_end. */
 struct broker_waiting *broker_delivery_begin(struct broker_publishing *p, size_t queue_count);
+struct broker_waiting *broker_delivery_begin_at(struct broker_publishing *p, enum broker_gate gate,
+                                                size_t receiver_count);
 
 /* Begins a delivery that routes the message later, with the state of broker_publishing_resume. */
 struct broker_waiting *broker_publishing_wait(struct broker_publishing *p);
@@ -105,7 +112,7 @@ static inline struct broker_publishing broker_publishing_resume(struct broker_wa
 {
     return (struct broker_publishing){.loop = w->loop,
                                       .tenant = w->tenant,
-                                      .conn = w->publisher,
+                                      .conn = w->conn,
                                       .token = w->token,
                                       .msg = w->msg,
                                       .done = &w->done,
@@ -126,9 +133,6 @@ static inline void broker_publishing_note_sent(struct broker_publishing *p)
 /* Ends one delivery. The acknowledgement gets the highest result of all deliveries and leaves with
  * the last one. */
 void broker_delivery_end(struct broker_waiting *w, enum broker_result result);
-
-/* Finds the receivers and sends the message to them, or holds it until they are known (is_continued_later). */
-void broker_publishing_match(struct broker_publishing *p);
 
 /* The receivers by p->lookup, or by the index of this node. */
 const struct broker_targets *broker_publishing_targets(const struct broker_publishing *p);
@@ -162,7 +166,7 @@ static inline enum broker_result broker_result_of_partial(const struct broker_co
 static inline void broker_publishing_throttle(struct broker_publishing *p,
                                               enum telemetry_event_id id)
 {
-    enum broker_result result = broker_result_of_partial(p->waiting ? p->waiting->conn : p->conn);
+    enum broker_result result = broker_result_of_partial(p->conn);
     broker_publishing_report(p, id);
     if (result > p->result)
         p->result = result;

@@ -20,11 +20,10 @@
 #include "broker/admit/quota_priv.h"
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/ahead_priv.h"
-#include "broker/publish/order_priv.h"
+#include "broker/publish/queue_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/report/failing_priv.h"
 #include "dist/index.h"
-#include "stores/room.h"
 
 /* On a full disk, thousands of sessions refuse a broadcast, and any of them can say so. */
 #define QUESTIONS_MAX capacity("questions for room", 16, 1)
@@ -38,7 +37,6 @@
 /* One message at one queue. */
 struct question {
     struct broker_waiting *waiting;
-    broker_room_answered *answered;
     struct stores_session queue;
     size_t size;
     struct list in_line, in_review, in_conn; /* while it waits */
@@ -61,16 +59,16 @@ static uint64_t hash_of(const struct stores_session *queue)
 static void question_end(struct question *q, enum broker_result result)
 {
     struct broker_waiting *w = q->waiting;
-    broker_room_answered *answered = q->answered;
-    if (result == BROKER_E_OVER_LIMIT && w->room_result != result && w->publisher)
-        broker_failing_note_full_queue(w->publisher, str_view(w->topic, w->topic_len),
-                                       q->queue.client);
+    if (result == BROKER_E_OVER_LIMIT && !w->is_refused_for_room && w->conn)
+        broker_failing_note_full_queue(w->conn, str_view(w->topic, w->topic_len), q->queue.client);
     mem_free(q);
 
-    if (result > w->room_result)
-        w->room_result = result;
+    if (result != BROKER_OK && !w->is_refused_for_room)
+        broker_waiting_report(w, EVENT_OVERFLOWED);
+    w->is_refused_for_room |= result != BROKER_OK;
+    broker_queue_refuse(w, result);
     if (--w->room_question_count == 0)
-        answered(w);
+        broker_queue_meet(w, BROKER_NEED_ROOM);
 }
 
 /* ---- waiting ---- */
@@ -97,7 +95,7 @@ static void line_free(struct line *line)
 
 static void line_leave(struct question *q, enum broker_result result)
 {
-    struct broker_conn *c = q->waiting->publisher;
+    struct broker_conn *c = q->waiting->conn;
     list_del(&q->in_line);
     list_del(&q->in_review);
     list_del(&q->in_conn);
@@ -191,8 +189,8 @@ static struct line *line_ensure(const struct question *q)
 
 static void line_join(struct question *q)
 {
-    struct broker_conn *c = q->waiting->publisher;
-    struct list *waits = &broker_order_queues_ensure(c)->room_waits;
+    struct broker_conn *c = q->waiting->conn;
+    struct list *waits = &broker_publisher_ensure(c)->room_waits;
     if (list_empty(waits)) {
         broker_room_leave_gates(c);
         broker_count(c->loop, c->tenant, METRIC_READ_PAUSED, 1);
@@ -216,15 +214,16 @@ bool broker_room_has_memory(const struct broker_conn *c)
 
 void broker_room_leave_gates(struct broker_conn *c)
 {
-    list_each_item (w, &c->publish.queues->receiving, struct broker_waiting, link)
-        broker_admission_finish(c->loop, c->tenant, BROKER_GATE_STORES,
-                                &w->ticket[BROKER_GATE_STORES]);
+    list_each_item (w, &c->publish.publisher->queue, struct broker_waiting, link)
+        if (!w->is_started)
+            broker_admission_finish(c->loop, c->tenant, BROKER_GATE_STORES,
+                                    &w->ticket[BROKER_GATE_STORES]);
 }
 
 void broker_room_abandon(struct broker_conn *c)
 {
     while (broker_room_is_waiting(c))
-        line_leave(container_of(c->publish.queues->room_waits.next, struct question, in_conn),
+        line_leave(container_of(c->publish.publisher->room_waits.next, struct question, in_conn),
                    BROKER_E_UNAVAILABLE);
 }
 
@@ -248,7 +247,7 @@ void broker_room_deinit(struct broker_loop *l)
 static void on_answer(void *arg, struct stores_room_answer answer)
 {
     struct question *q = arg;
-    const struct broker_conn *c = q->waiting->publisher;
+    const struct broker_conn *c = q->waiting->conn;
     q->waiting->must_repeat |= answer.free_bytes == 0;
     q->waiting->may_find_no_room |= answer.free_bytes == UINT64_MAX; /* not with whenFull=wait */
     if (answer.free_bytes > 0)
@@ -261,43 +260,66 @@ static void on_answer(void *arg, struct stores_room_answer answer)
         line_join(q);
 }
 
-static void ask_if_short(struct broker_publishing *p, struct str client, uint64_t incarnation,
-                         broker_room_answered *answered)
+static bool has_line(const struct broker_publishing *p, const struct stores_session *queue)
 {
-    struct stores_client *stores = p->loop->stores;
-    struct stores_session queue = {p->tenant->name.view, client, incarnation, 0};
-    bool has_line = p->conn && p->conn->is_open && line_find(p->loop, &queue);
-    if (!has_line && !stores_room_is_short_in(stores, stores_room_id(client, incarnation)))
-        return;
-    if (broker_waiting_ensure(p)->room_question_count == QUESTIONS_MAX)
-        return;
-
-    struct question init = {.waiting = p->waiting,
-                            .answered = answered,
-                            .queue = queue,
-                            .size = codec_msg_encoded_size_max(p->msg)};
-    struct question *q = STR_PACK(&init, &init.queue.client);
-    p->waiting->room_question_count++;
-    if (has_line && broker_room_has_memory(p->conn))
-        line_join(q);
-    else
-        stores_room_ask(stores, &queue, q->size, broker_quota_queue_limits(p->loop, p->tenant),
-                        on_answer, q);
+    return p->conn && p->conn->is_open && line_find(p->loop, queue);
 }
 
-bool broker_room_ask(struct broker_publishing *p, broker_room_answered *answered)
+static void ask(struct broker_publishing *p, const struct stores_session *queue)
 {
-    if (p->msg->qos == 0 || likely(!stores_room_is_short(p->loop->stores)))
-        return false;
+    struct broker_waiting *w = p->waiting;
+    if (w->room_question_count == QUESTIONS_MAX)
+        return;
+
+    struct question init = {
+        .waiting = w, .queue = *queue, .size = codec_msg_encoded_size_max(p->msg)};
+    struct question *q = STR_PACK(&init, &init.queue.client);
+    w->room_question_count++;
+    w->needs |= BROKER_NEED_ROOM;
+    if (has_line(p, queue) && broker_room_has_memory(p->conn))
+        line_join(q);
+    else
+        stores_room_ask(p->loop->stores, queue, q->size,
+                        broker_quota_queue_limits(p->loop, p->tenant), on_answer, q);
+}
+
+static bool check_queue(struct broker_publishing *p, struct str client, uint64_t incarnation)
+{
+    struct stores_session queue = {p->tenant->name.view, client, incarnation, 0};
+    bool is_short = has_line(p, &queue) ||
+                    stores_room_is_short_in(p->loop->stores, stores_room_id(client, incarnation));
+    if (is_short && p->waiting)
+        ask(p, &queue);
+    return is_short;
+}
+
+/* Tells whether a queue of the message may be full. If the message waits, each such queue is asked. */
+static bool check_queues(struct broker_publishing *p)
+{
+    bool is_any_short = false;
     const struct broker_targets *t = broker_targets_match(p->loop, p->tenant, p->msg->topic);
     for (size_t i = 0; i < t->inbox_count; i++) {
         const struct dist_receiver *r = t->inbox[i];
         if ((r->options & DIST_OPTION_QOS) && !broker_publishing_is_no_local(p->msg, r))
-            ask_if_short(p, str_view(r->client, r->client_len), r->session, answered);
+            is_any_short |= check_queue(p, str_view(r->client, r->client_len), r->session);
     }
+
     struct arena *a = net_loop_arena(p->loop->net);
     for (size_t i = 0; i < t->group_count; i++)
         if (broker_share_has_queue(p->loop, &t->group[i], p->msg))
-            ask_if_short(p, broker_share_queue(a, &t->group[i], p->msg).client, 0, answered);
-    return p->waiting != NULL;
+            is_any_short |= check_queue(p, broker_share_queue(a, &t->group[i], p->msg).client, 0);
+    return is_any_short;
+}
+
+bool broker_room_has_question(const struct broker_publishing *p)
+{
+    struct broker_publishing probe = *p;
+    must(p->waiting == NULL);
+    return check_queues(&probe);
+}
+
+void broker_room_ask(struct broker_waiting *w)
+{
+    struct broker_publishing p = broker_publishing_resume(w);
+    (void)check_queues(&p);
 }

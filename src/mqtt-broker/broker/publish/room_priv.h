@@ -4,16 +4,24 @@
 #pragma once
 
 #include "broker/publish/publishing_priv.h"
+#include "stores/room.h"
 
-typedef void broker_room_answered(struct broker_waiting *w);
+bool broker_room_has_question(const struct broker_publishing *p);
 
-/* True: the publish must wait for `answered`, and then has its room_result. */
-must_use bool broker_room_ask(struct broker_publishing *p, broker_room_answered *answered);
+/* Tells whether a queue that gets this message may be full. */
+static inline bool broker_room_may_be_short(const struct broker_publishing *p)
+{
+    return p->msg->qos > 0 && unlikely(stores_room_is_short(p->loop->stores)) &&
+           broker_room_has_question(p);
+}
+
+/* Asks these queues about a message that has joined the queue of its publisher. May add BROKER_NEED_ROOM. */
+void broker_room_ask(struct broker_waiting *w);
 
 /* Tells whether a publish of c waits at a full queue. Its next PUBLISH stays unread meanwhile. */
 static inline bool broker_room_is_waiting(const struct broker_conn *c)
 {
-    return c->publish.queues && !list_empty(&c->publish.queues->room_waits);
+    return c->publish.publisher && !list_empty(&c->publish.publisher->room_waits);
 }
 
 /* False: the connection must close instead of waiting. */

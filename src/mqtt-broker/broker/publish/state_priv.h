@@ -4,6 +4,7 @@
 #pragma once
 
 #include "base/buf.h"
+#include "base/heap.h"
 #include "base/list.h"
 #include "base/map.h"
 #include "broker/tenant.h"
@@ -20,20 +21,27 @@ struct broker_top_state {
     } busy[2]; /* two earlier readings of net_busy_usec, the older one first */
 };
 
-/* The publishes of a client that wait, in their order: until a packet identifier is stored (publish.c),
- * and until they can be matched (order.c). */
-struct broker_publish_queues {
-    struct list receiving, ordered;
-    struct list room_waits;   /* of those in `receiving`, at full queues (room.c) */
-    uint32_t receiving_count; /* with a publish that has left the list, but holds it up */
-    bool is_held_up;
-    bool has_former_wills; /* those of earlier connections may not be published yet */
-    uint32_t held_count;   /* its messages in held_publish.c */
-    size_t ordered_bytes;
+/* A connection, or one message without a connection, with the queue of its waiting messages (queue.c). */
+struct broker_publisher {
+    struct broker_loop *loop;
+    struct broker_conn *conn; /* NULL: none */
+    struct list queue;
+    struct broker_waiting *next_to_start; /* NULL: all are started */
+    struct broker_waiting *barrier;       /* no message starts until this one has ended */
+    size_t started_bytes;
+    uint32_t count;
+    bool is_advancing;
+    bool is_refused; /* a refusal will end this connection of MQTT 3 */
+
+    /* At most one of these two is in use: its first message waits for an obstacle. */
+    struct list polled;
+    struct heap_node index_wait; /* by the number of that message */
+
+    bool has_former_wills;  /* those of earlier connections may not be published yet (order.c) */
+    usec_t wills_asked_at;  /* since when a retained message waits for them; 0: none does */
+    struct list room_waits; /* of its messages at full queues (room.c) */
     size_t ahead_bytes;     /* of the payloads that are on their way (ahead.c) */
-    uint64_t refused_token; /* the first publish that ends this connection of MQTT 3; 0: none */
-    uint64_t retained_hlc;  /* when the client sent its latest retained message */
-    usec_t wills_asked_at;  /* since when a retained message waits for former wills; 0: none does */
+    struct broker_unreleased *unreleased; /* exchange.c; NULL: none */
 };
 
 /* Tells whether the publishes of a loop come from more than one waiting client. */
@@ -54,7 +62,7 @@ struct broker_flows {
 };
 
 struct broker_publish_conn {
-    struct broker_publish_queues *queues;     /* NULL: none of its publishes had to wait yet */
+    struct broker_publisher *publisher;       /* NULL: none of its publishes had to wait yet */
     struct broker_backpressure *backpressure; /* NULL: it never had to ask for room */
     struct broker_flows *flows;               /* NULL: it has used no gate */
 };
@@ -62,11 +70,18 @@ struct broker_publish_conn {
 struct broker_publish_loop {
     struct broker_top_state top;
     struct map room_lines; /* by stores_room_id (room.c) */
-    struct list
-        unmatched; /* messages that wait for pending subscriptions, or for a turn (order.c) */
-    struct net_timer unmatched_timer;
-    usec_t retry_until;    /* while that timer runs: the net_loop_turn_usec at which it stops */
-    bool has_next_turn;    /* in that time, a client has let others go first */
+    struct broker_queues { /* queue.c */
+        uint64_t last_number;
+        struct list polled; /* these two: publishers */
+        struct heap index_waiters;
+        struct net_timer timer;
+        usec_t slice_until; /* while they are polled: the net_loop_turn_usec at which that stops */
+        bool is_round_robin, needs_next_round;
+    } queues;
+    struct broker_exchanges {   /* exchange.c */
+        struct list unreleased; /* in the order of their times */
+        struct net_timer timer;
+    } exchanges;
     uint64_t asking_count; /* publishers that ask for room (backpressure.c) */
     struct broker_askers { /* the publishers that have asked in this period and the one before */
         uint64_t period, count, previous_count;
@@ -99,13 +114,10 @@ struct broker_publish_loop {
         usec_t asked_at;     /* of the question to the leader of the accounts; 0: none is open */
         usec_t confirmed_at; /* this node has all changes before that time */
     } undecided_wills;
-    struct broker_held { /* publishes that wait until the index is up to date (held_publish.c) */
-        struct list waiting;
-        uint64_t qos0_count;
+    struct {                 /* match.c */
         usec_t behind_since; /* when publishes first found the index behind; 0: it is up to date */
-        usec_t quiet_until;  /* no log line about held publishes before this time */
-        struct net_timer timer;
-    } held;
+        usec_t quiet_until;  /* no log line about waiting publishes before this time */
+    } match;
     struct broker_unsent { /* failed publishes that the retain store may have (unsent.c) */
         struct list waiting, reading;
         uint32_t read_count;

@@ -23,6 +23,7 @@
 struct early_ack {
     struct broker_loop *loop;
     struct broker_tenant *tenant;
+    struct broker_conn *conn; /* the next one of its client waits for the insert; NULL: none */
     uint64_t bytes, count;
     struct gate_ticket ticket;
     uint32_t topic_len, client_len; /* client: the only receiver; empty if there are more */
@@ -62,6 +63,8 @@ static void early_insert_done(void *arg, const struct stores_inserted *r)
                                         .is_qos0 = e->is_qos0});
     e->loop->publish.early_acked_bytes -= e->bytes;
     broker_admission_finish(e->loop, e->tenant, BROKER_GATE_STORES, &e->ticket);
+    if (e->conn)
+        broker_conn_packet_end(e->conn);
     mem_free(e);
 }
 
@@ -82,6 +85,7 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     struct early_ack *e = mem_alloc(sizeof(*e) + topic.n + client.n);
     *e = (struct early_ack){.loop = p->loop,
                             .tenant = p->tenant,
+                            .conn = p->conn,
                             .bytes = sizeof(*e) + topic.n + client.n + p->msg->payload.n,
                             .count = count,
                             .topic_len = (uint32_t)topic.n,
@@ -99,6 +103,8 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     from.is_acknowledged = true;
     from.patience = p->waiting ? broker_admission_commit_patience(p->waiting)
                                : broker_admission_patience(p->conn);
+    if (p->conn)
+        broker_conn_packet_begin(p->conn);
     stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, r, count, early_insert_done,
                   e);
 }
@@ -136,9 +142,8 @@ static void insert_done(void *arg, const struct stores_inserted *r)
     enum broker_result result = broker_result_of(r->outcome);
     if (r->outcome == OUTCOME_OK && r->refused > 0)
         result = r->refused > r->deferred ? BROKER_E_OVER_LIMIT : BROKER_E_UNAVAILABLE;
-    if (result == BROKER_E_OVER_LIMIT && w->publisher)
-        broker_failing_note_full_queue(w->publisher, str_view(w->topic, w->topic_len),
-                                       r->full_client);
+    if (result == BROKER_E_OVER_LIMIT && w->conn)
+        broker_failing_note_full_queue(w->conn, str_view(w->topic, w->topic_len), r->full_client);
     broker_delivery_end(w, result);
 }
 

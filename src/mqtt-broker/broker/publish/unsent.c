@@ -94,12 +94,13 @@ static void on_timer(void *arg, usec_t now)
         list_del(&u->link);
         list_push_back(&all->reading, &u->link);
         all->read_count++;
-        stores_retain_last_write(l->stores, u->tenant->name.view, u->topic, on_read, u);
+        stores_retain_last_write(l->stores, u->tenant->name.view, u->topic, /*unless_version=*/0,
+                                 on_read, u);
     }
 }
 
 void broker_unsent_add(struct broker_loop *l, struct broker_tenant *tenant,
-                       const struct codec_msg *msg, uint64_t sent_at)
+                       const struct codec_msg *msg)
 {
     if (l->pressure >= BROKER_PRESSURE_SHED)
         return;
@@ -107,7 +108,7 @@ void broker_unsent_add(struct broker_loop *l, struct broker_tenant *tenant,
     struct unsent *u = mem_new(sizeof *u + msg->topic.n);
     u->loop = l;
     u->tenant = tenant;
-    u->sent_at = sent_at;
+    u->sent_at = msg->hlc;
     u->content_hash = content_hash_of(msg);
     u->topic = str_view(memcpy(u + 1, msg->topic.p, msg->topic.n), msg->topic.n);
     budget_force_charge(&l->broker->memory, sizeof *u + u->topic.n);

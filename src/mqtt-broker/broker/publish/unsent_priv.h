@@ -5,9 +5,9 @@
 
 #include "broker/core/conn_priv.h"
 
-/* The publish of a client has failed, but the store may have its message, with the time sent_at. */
+/* The publish of a client has failed, but the store may have its message. */
 void broker_unsent_add(struct broker_loop *l, struct broker_tenant *tenant,
-                       const struct codec_msg *msg, uint64_t sent_at);
+                       const struct codec_msg *msg);
 
 void broker_unsent_init(struct broker_loop *l);
 void broker_unsent_deinit(struct broker_loop *l);

@@ -110,8 +110,14 @@ static void will_send(struct broker_loop *l, struct broker_tenant *tenant,
                         .from = client_of(tenant, will, msg.topic)};
     struct will *w = STR_PACK(&init, &init.from.user, &init.from.client_id, &init.from.address,
                               &init.from.topic, &init.assigned);
-    struct broker_publish_done done = {
-        will_done, w, &w->from, will_is_needed, will->alive_hlc, will_abandon, w->assigned};
+    struct broker_publish_done done = {.fn = will_done,
+                                       .arg = w,
+                                       .from = &w->from,
+                                       .is_needed = will_is_needed,
+                                       .alive_hlc = will->alive_hlc,
+                                       .claim = will->origin.claim,
+                                       .abandon = will_abandon,
+                                       .assigned = w->assigned};
     broker_sender_publish(l, &(struct broker_sender_key){tenant, will->client}, &msg, &done);
     buf_deinit(&topic);
     buf_deinit(&payload);

@@ -225,9 +225,16 @@ static void route_done(void *arg, enum outcome outcome)
         while (change->first) {
             struct local_subs_message *m = change->first;
             change->first = m->next;
+            if (!change->first)
+                change->last = &change->first;
             join_reply(m, NULL, (int)outcome);
         }
-        route_change_free(change);
+
+        /* An addition that got no answer may have been executed. */
+        if (change->state == ADDING && !change->home->broker->is_stopping)
+            route_start(change, REMOVING);
+        else
+            route_change_free(change);
     }
 }
 

@@ -14,11 +14,16 @@
 
 /* The table cannot grow under its readers. Clients with 50,000 pending filters make chains of 12. */
 #define EXACT_SLOTS 4096
+/* A subscription to # can wait seconds for a new leader. That must not stop the messages of all other clients,
+ * and MQTT promises nothing before the SUBACK. */
+#define PENDING_USEC_MAX (250 * USEC_MSEC)
 
 struct broker_pending {
     struct broker_pending *_Atomic next;  /* in its slot of the hash table */
     struct broker_pending *_Atomic *link; /* points to it; NULL: the filter has a wildcard */
     uint64_t hash, number;
+    struct list by_age; /* empty: messages no longer wait for it */
+    usec_t ends_at;
     const struct broker_tenant *tenant;
     struct str filter;
     struct net_reclaim reclaim;
@@ -93,17 +98,40 @@ struct broker_pending *broker_pending_begin(struct broker_loop *l,
     else
         exact_link(l, p);
     atomic_fetch_add_explicit(&b->pending_count, 1, memory_order_release);
+
+    p->ends_at = broker_loop_now(l) + PENDING_USEC_MAX;
+    list_push_back(&l->route.pending_by_age, &p->by_age);
+    net_timer_set_by(l->net, &l->route.pending_timer, p->ends_at);
     return p;
 }
 
-void broker_pending_end(struct broker_loop *l, struct broker_pending *p)
+static void release_messages(struct broker_loop *l, struct broker_pending *p)
 {
+    list_del(&p->by_age);
     if (p->link)
         exact_unlink(p);
     else
         index_change(l, p, false);
     atomic_fetch_sub_explicit(&l->broker->pending_count, 1, memory_order_release);
+}
+
+void broker_pending_end(struct broker_loop *l, struct broker_pending *p)
+{
+    if (!list_empty(&p->by_age))
+        release_messages(l, p);
     net_loop_reclaim(l->net, &p->reclaim, pending_free, p);
+}
+
+static void on_timer(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    list_each_item (p, &l->route.pending_by_age, struct broker_pending, by_age) {
+        if (p->ends_at > now) {
+            net_timer_set(l->net, &l->route.pending_timer, p->ends_at);
+            return;
+        }
+        release_messages(l, p);
+    }
 }
 
 static bool has_exact_up_to(const struct broker_loop *l, const struct broker_pending *key)
@@ -147,10 +175,13 @@ void broker_pending_init(struct broker_loop *l)
     struct dist_index_conf conf = {.seed = l->broker->seed, .reclaim = reclaim, .arg = l};
     l->route.pending_wildcards = dist_index_new(&conf);
     l->route.pending_exact = mem_new(EXACT_SLOTS * sizeof(*l->route.pending_exact));
+    list_init(&l->route.pending_by_age);
+    net_timer_init(&l->route.pending_timer, on_timer, l);
 }
 
 void broker_pending_deinit(struct broker_loop *l)
 {
+    net_timer_del(l->net, &l->route.pending_timer);
     dist_index_free(l->route.pending_wildcards);
     mem_free(l->route.pending_exact);
 }

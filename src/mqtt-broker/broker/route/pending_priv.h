@@ -2,7 +2,7 @@
  *
  * A subscription applies to every PUBLISH that its node reads later, on any connection, but the
  * index gets the subscription some milliseconds later. A message that matches a pending
- * subscription waits until then (order.c).
+ * subscription waits until then (queue.c), but only for a moment.
  *
  * Each loop keeps the filters of its own clients. Other loops match against them without a lock.
  *

@@ -27,6 +27,8 @@ struct broker_route_loop {
     /* subscriptions of this loop that the index does not have yet (pending.c) */
     struct dist_index *pending_wildcards;
     struct broker_pending *_Atomic *pending_exact;
+    struct list pending_by_age;
+    struct net_timer pending_timer;
     struct broker_lookups {  /* topics that other nodes match for this one (lookup.c) */
         struct map by_topic; /* lookups that have not been sent */
         struct list unsent, in_flight;

@@ -34,6 +34,7 @@ enum inbox_flag {
     INBOX_FLAG_TENANT_SHARE = 1 << 21,
     INBOX_FLAG_MAY_OVERDRAW = 1 << 22,
     INBOX_FLAG_OVERDRAWN = 1 << 23,
+    INBOX_FLAG_ROUTED = 1 << 24,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */
@@ -82,6 +83,7 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_Q_PAYLOADS,
                   INBOX_K_UNBIND,
                   INBOX_K_Q_ENDED,
+                  INBOX_K_INBOUND_ROUTED,
 };
 #define INBOX_VERSION 1
 

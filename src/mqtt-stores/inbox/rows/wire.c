@@ -213,6 +213,7 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
     inbox_put_u64(out, INBOX_TAG(insert_message, tenant_bytes_max), m->limits.share.disk_bytes_max);
     inbox_put_u64(out, INBOX_TAG(insert_message, exchange_bytes_max),
                   m->publisher != 0 ? m->limits.share.exchange_bytes_max : 0);
+    inbox_put_u64(out, INBOX_TAG(insert_message, returned_by), m->returned_by);
     inbox_put_u64(out, INBOX_TAG(insert_message, lifetime_ms), m->lifetime_ms);
 
     if (m->payload.origin != 0) {
@@ -317,11 +318,28 @@ void inbox_command_commit(struct buf *out, const struct inbox_commit *c)
     codec_record_close(out, opened);
 }
 
-void inbox_command_receive(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id)
+void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
+                           const struct inbox_packet *packet)
 {
     command_begin(out, INBOX_K_RECEIVE);
     inbox_put_ref(out, ref);
-    inbox_put_u64(out, INBOX_TAG(packet_command, packet_id), packet_id);
+    inbox_put_u64(out, INBOX_TAG(packet_command, packet_id), packet->id);
+    inbox_put_u64(out, INBOX_TAG(packet_command, claim), packet->claim);
+    inbox_put_u64(out, INBOX_TAG(packet_command, counter), packet->counter);
+}
+
+void inbox_exchanges_add(struct buf *list, uint16_t packet_id, uint64_t exchange)
+{
+    buf_put_u16(list, packet_id);
+    buf_put_varint(list, exchange);
+}
+
+void inbox_command_inbound_routed(struct buf *out, const struct inbox_ref *ref,
+                                  struct str exchanges)
+{
+    command_begin(out, INBOX_K_INBOUND_ROUTED);
+    inbox_put_ref(out, ref);
+    inbox_put_str(out, INBOX_TAG(inbound_routed_command, exchanges), exchanges);
 }
 
 void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id)
@@ -392,6 +410,9 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->outcome = (uint8_t)f.outcome;
     out->is_present = (f.flags & INBOX_FLAG_PRESENT) != 0;
     out->has_wills = (f.flags & INBOX_FLAG_WILLS) != 0;
+    out->is_routed = (f.flags & INBOX_FLAG_ROUTED) != 0;
+    out->claim = f.claim;
+    out->counter = f.counter;
     out->incarnation = f.incarnation;
     out->attach_seq = f.attach_seq;
     out->acked = f.acked;

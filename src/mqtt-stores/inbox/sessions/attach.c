@@ -121,10 +121,8 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     }
     codec_record_close(reply, opened);
     opened = codec_record_open(reply, INBOX_TAG(reply_record, received));
-    for (size_t i = 0; i < s->live->inbound_count; i++) {
-        buf_put_u16(reply, s->live->inbound[i].packet_id);
-        buf_put_varint(reply, s->live->inbound[i].exchange);
-    }
+    for (size_t i = 0; i < s->live->inbound_count; i++)
+        inbox_exchanges_add(reply, s->live->inbound[i].packet_id, s->live->inbound[i].exchange);
     codec_record_close(reply, opened);
 }
 

@@ -48,6 +48,9 @@ void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session 
     inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), inbound->exchange);
     inbox_put_str(v, INBOX_TAG(inbound_row, assigned),
                   str_view(inbound->assigned.p, inbound->assigned.n));
+    inbox_put_u64(v, INBOX_TAG(inbound_row, flags), inbound->is_routed ? INBOX_FLAG_ROUTED : 0u);
+    inbox_put_u64(v, INBOX_TAG(inbound_row, claim), inbound->claim);
+    inbox_put_u64(v, INBOX_TAG(inbound_row, counter), inbound->counter);
     range_out_put(st->out, inbound_key(st, s, inbound->packet_id), buf_str(v));
 }
 
@@ -64,19 +67,52 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
         inbox_reply_outcome(st, INBOX_E_INVALID);
         return;
     }
-    const struct inbox_inbound *inbound = inbound_find(s, packet_id);
+    struct inbox_inbound *inbound = inbound_find(s, packet_id);
     bool is_present = inbound != NULL;
     if (!is_present) {
         inbound = inbox_inbound_put(inbox_live_ensure(s), (uint16_t)packet_id, s->exchange_next++);
+        inbound->claim = f.claim;
+        inbound->counter = f.counter;
         inbox_inbound_write(st, s, inbound);
     }
+
     inbox_reply_outcome(st, INBOX_OK);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, flags),
-                  is_present ? INBOX_FLAG_PRESENT : 0u);
+                  (is_present ? INBOX_FLAG_PRESENT : 0u) |
+                      (inbound->is_routed ? INBOX_FLAG_ROUTED : 0u));
+    if (is_present) {
+        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, claim), inbound->claim);
+        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, counter), inbound->counter);
+    }
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, exchange), inbound->exchange);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
     inbox_put_str(&st->out->reply, INBOX_TAG(reply_record, assigned),
                   str_view(inbound->assigned.p, inbound->assigned.n));
+}
+
+/* Marks exchanges whose message all receivers have. That stays true whoever owns the session now. The
+ * number of the exchange shows if its packet identifier has been released and used again. */
+void inbox_apply_inbound_routed(struct inbox_apply_ctx *st, struct str fields)
+{
+    const struct inbox_inbound_routed_command f = inbox_inbound_routed_command_of(fields);
+    const struct inbox_session *s = inbox_session_of_command(st, &f.ref);
+    if (s == NULL)
+        return;
+    if (s->incarnation != f.ref.incarnation) {
+        inbox_reply_outcome(st, INBOX_E_NONE);
+        return;
+    }
+
+    uint16_t packet_id;
+    uint64_t exchange;
+    for (struct str rest = f.exchanges; inbox_reply_received(&rest, &packet_id, &exchange);) {
+        struct inbox_inbound *inbound = inbound_find(s, packet_id);
+        if (inbound == NULL || inbound->exchange != exchange || inbound->is_routed)
+            continue;
+        inbound->is_routed = true;
+        inbox_inbound_write(st, s, inbound);
+    }
+    inbox_reply_outcome(st, INBOX_OK);
 }
 
 /* Ends an inbound QoS 2 exchange after its PUBREL. An unknown packet identifier is no error. */

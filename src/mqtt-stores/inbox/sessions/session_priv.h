@@ -11,7 +11,9 @@
 /* A QoS 2 message from the client whose PUBREL has not arrived. */
 struct inbox_inbound {
     uint64_t exchange;
+    uint64_t claim, counter; /* as in struct inbox_packet */
     uint16_t packet_id;
+    bool is_routed; /* all receivers have the message */
     struct inbox_assigned assigned;
 };
 
@@ -101,6 +103,7 @@ void inbox_apply_will_done(struct inbox_apply_ctx *st, struct str fields);
 
 /* inbound.c */
 void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_inbound_routed(struct inbox_apply_ctx *st, struct str fields);
 void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields);
 struct inbox_inbound *inbox_inbound_put(struct inbox_live *l, uint16_t packet_id,
                                         uint64_t exchange);

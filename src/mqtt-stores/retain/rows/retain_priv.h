@@ -14,15 +14,28 @@ struct retain_tenant {
     uint64_t memory_bytes; /* of its items */
 };
 
+/* More clients rarely write one topic while a command of another one is on its way. */
+#define RETAIN_WRITERS_MAX 4u
+#define RETAIN_WRITER_BYTES 24u
+#define RETAIN_ORDER_BYTES_MAX (8u + RETAIN_WRITERS_MAX * RETAIN_WRITER_BYTES)
+
+/* The order of a row is its version and then its writers, the latest first. Each number has 8 bytes. */
+struct retain_writer {
+    uint64_t client; /* a hash of its identifier */
+    uint64_t claim, counter;
+};
+
 /* One retained message or tombstone. */
 struct retain_item {
     struct heap_node due; /* by expiry time; not in the heap when the message never expires */
     struct retain_tenant *tenant; /* NULL: a tombstone */
     uint64_t hash;                /* hash of key and value, which is part of the state hash */
     uint64_t hlc;
-    uint32_t bytes;        /* size of key and value */
-    uint32_t tenant_len;   /* length of the tenant in the key (tenant 00 topic) */
-    struct skip_node node; /* must be last, because its pointers, the key and the value follow */
+    uint32_t bytes;           /* size of key and value */
+    uint32_t tenant_len : 24; /* length of the tenant in the key (tenant 00 topic) */
+    uint32_t order_len : 8;   /* of retain_message.order, which is the end of the value */
+    /* Must be last. Its pointers and the key follow, and then the value, or only the order of a large one. */
+    struct skip_node node;
 };
 
 struct retain_machine {
@@ -49,6 +62,34 @@ static inline struct str retain_item_value(const struct retain_item *i)
     return str_view(i->node.key.p + i->node.key.n, n <= RETAIN_INLINE_MAX ? n : 0);
 }
 
+static inline struct str retain_item_order(const struct retain_item *i)
+{
+    size_t kept = usec_max(retain_item_value(i).n, i->order_len);
+    return str_view(i->node.key.p + i->node.key.n + kept - i->order_len, i->order_len);
+}
+
+/* A row of an earlier release has its time as version. */
+static inline uint64_t retain_item_version(const struct retain_item *i)
+{
+    uint64_t version =
+        retain_message_version(&(struct retain_message){.order = retain_item_order(i)});
+    return version != 0 ? version : i->hlc;
+}
+
+struct retain_item *retain_item_find(const struct retain_machine *m, struct str key);
+
+/* Writes the key of a command to out_key. Returns 0 or an enum retain_outcome. */
+uint8_t retain_key_check(const struct retain_machine *m, const struct retain_put *put,
+                         struct buf *out_key);
+/* Stores or clears the message within the limits. hlc: of the command. Returns 0 or RETAIN_E_FULL. */
+uint8_t retain_row_write(struct retain_machine *m, struct str key, const struct retain_put *put,
+                         uint64_t hlc, struct range_out *out);
+void retain_apply_put(struct retain_machine *m, struct str fields, uint64_t hlc,
+                      struct range_out *out);
+
+/* Decodes the fields of a put or of one set. An invalid message comes out without a topic. */
+must_use bool retain_put_decode(struct str fields, struct retain_put *out);
+
 /* Encode and decode the row value of a message; decoded strings point into the value. */
 void retain_value_encode(struct buf *out, const struct retain_message *m);
 must_use bool retain_value_decode(struct str value, struct retain_message *out);
@@ -67,6 +108,7 @@ enum { /* first byte of commands and requests */
        RETAIN_KIND_MATCH,
        RETAIN_KIND_GET,
        RETAIN_KIND_STAT,
+       RETAIN_KIND_PUT,
        RETAIN_VERSION = 1,
 };
 
@@ -83,7 +125,11 @@ enum { /* tags of fields */
        RETAIN_TAG_AFTER,
        RETAIN_TAG_FROM,
        RETAIN_TAG_TOMBSTONE,
-       RETAIN_TAG_REPLACES_UNTIL,
+       RETAIN_TAG_YIELDS_AFTER,
+       RETAIN_TAG_CLAIM,
+       RETAIN_TAG_COUNTER,
+       RETAIN_TAG_CLAIM_MAX,
+       RETAIN_TAG_UNLESS_VERSION,
 };
 
 /* The request for one page of matches. */

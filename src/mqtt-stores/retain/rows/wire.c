@@ -7,7 +7,7 @@
 #define KIND_VALUE 0xE8
 #define KIND_TOMBSTONE 0xE9
 
-enum { TAG_PAYLOAD = 1, TAG_PROPS, TAG_PUBLISHER, TAG_HLC, TAG_EXPIRY, TAG_QOS };
+enum { TAG_PAYLOAD = 1, TAG_PROPS, TAG_PUBLISHER, TAG_HLC, TAG_EXPIRY, TAG_QOS, TAG_ORDER };
 
 /* ---- keys ------------------------------------------------------------------------------------ */
 
@@ -38,6 +38,7 @@ static void row_encode(struct buf *out, uint8_t kind, const struct retain_messag
     if (m->expiry_sec != UINT32_MAX)
         codec_record_u64(out, TAG_EXPIRY, m->expiry_sec);
     codec_record_opt_u64(out, TAG_QOS, m->qos);
+    codec_record_opt_bytes(out, TAG_ORDER, m->order); /* last, for retain_item_order */
 }
 
 static bool row_decode(struct str value, uint8_t expected_kind, struct retain_message *out)
@@ -64,6 +65,8 @@ static bool row_decode(struct str value, uint8_t expected_kind, struct retain_me
             out->expiry_sec = f.u64 < UINT32_MAX ? (uint32_t)f.u64 : UINT32_MAX;
         else if (f.tag == TAG_QOS)
             out->qos = (uint8_t)(f.u64 & 3);
+        else if (f.tag == TAG_ORDER && c.p == c.end && f.bytes.n <= RETAIN_ORDER_BYTES_MAX)
+            out->order = f.bytes;
     }
     return !c.bad && kind == expected_kind && version == RETAIN_VERSION && out->qos <= 2;
 }
@@ -88,6 +91,14 @@ bool retain_tombstone_decode(struct str value, struct retain_message *out)
     return row_decode(value, KIND_TOMBSTONE, out) && out->payload.n == 0;
 }
 
+uint64_t retain_message_version(const struct retain_message *m)
+{
+    if (m->order.n < sizeof(uint64_t))
+        return 0;
+    struct codec_cursor c = codec_cursor_of(m->order);
+    return codec_cursor_u64(&c);
+}
+
 uint64_t retain_message_due_ms(uint64_t hlc, uint32_t expiry_sec)
 {
     return expiry_sec == UINT32_MAX ? UINT64_MAX : (hlc >> 16) + (uint64_t)expiry_sec * 1000;
@@ -100,56 +111,85 @@ void retain_command_begin(struct buf *out)
     codec_record_begin(out, RETAIN_KIND_SET, RETAIN_VERSION);
 }
 
-/* Begins one set of a command. codec_record_close ends it. */
-static size_t set_open(struct buf *out, struct str tenant, const struct retain_message *m)
+static void put_fields(struct buf *out, const struct retain_put *put)
+{
+    must(put->message.order.n == 0);
+    codec_record_bytes(out, RETAIN_TAG_TENANT, put->tenant);
+    codec_record_bytes(out, RETAIN_TAG_TOPIC, put->message.topic);
+    size_t value = codec_record_open(out, RETAIN_TAG_VALUE);
+    retain_value_encode(out, &put->message);
+    codec_record_close(out, value);
+
+    codec_record_opt_u64(out, RETAIN_TAG_YIELDS_AFTER, put->yields_after);
+    codec_record_opt_u64(out, RETAIN_TAG_TOPIC_MAX, put->topic_max);
+    codec_record_opt_u64(out, RETAIN_TAG_BYTE_MAX, put->byte_max);
+    codec_record_opt_u64(out, RETAIN_TAG_TOMBSTONE, put->leaves_tombstone);
+}
+
+void retain_command_set(struct buf *out, const struct retain_put *put)
 {
     size_t set = codec_record_open(out, RETAIN_TAG_SET);
-    codec_record_bytes(out, RETAIN_TAG_TENANT, tenant);
-    codec_record_bytes(out, RETAIN_TAG_TOPIC, m->topic);
-    size_t value = codec_record_open(out, RETAIN_TAG_VALUE);
-    retain_value_encode(out, m);
-    codec_record_close(out, value);
-    codec_record_opt_u64(out, RETAIN_TAG_REPLACES_UNTIL, m->replaces_until);
-    return set;
-}
-
-void retain_command_clear(struct buf *out, struct str tenant, const struct retain_message *m)
-{
-    must(m->payload.n == 0);
-    size_t set = set_open(out, tenant, m);
-    codec_record_u64(out, RETAIN_TAG_TOMBSTONE, 1);
+    put_fields(out, put);
     codec_record_close(out, set);
 }
 
-void retain_command_set(struct buf *out, struct str tenant, const struct retain_message *m,
-                        uint64_t topic_max, uint64_t byte_max)
+void retain_command_put(struct buf *out, const struct retain_put *put)
 {
-    size_t set = set_open(out, tenant, m);
-    codec_record_opt_u64(out, RETAIN_TAG_TOPIC_MAX, topic_max);
-    codec_record_opt_u64(out, RETAIN_TAG_BYTE_MAX, byte_max);
-    codec_record_close(out, set);
+    codec_record_begin(out, RETAIN_KIND_PUT, RETAIN_VERSION);
+    put_fields(out, put);
+    codec_record_opt_u64(out, RETAIN_TAG_CLAIM, put->claim);
+    codec_record_opt_u64(out, RETAIN_TAG_COUNTER, put->counter);
+    codec_record_opt_u64(out, RETAIN_TAG_CLAIM_MAX, put->claim_max);
 }
 
-/* Builds "set only if the topic has a message" from plain sets, as replicas of released versions
- * must apply it too. With topic_max 1, a tenant that has a topic gets no new one. A temporary
- * placeholder topic, older than any message, makes sure that the tenant has one. */
-void retain_command_replace(struct buf *out, struct str tenant, const struct retain_message *m,
-                            uint64_t byte_max)
+static void put_read_number(struct retain_put *put, const struct codec_field *f)
 {
-    struct buf topic = {0};
-    buf_put_str(&topic, m->topic);
-    buf_put_u8(&topic, '/');
-    struct retain_message placeholder = {.topic = buf_str(&topic),
-                                         .payload = STR("-"),
-                                         .props = STR(""),
-                                         .publisher = STR(""),
-                                         .hlc = 1,
-                                         .expiry_sec = UINT32_MAX};
-    retain_command_set(out, tenant, &placeholder, 0, 0);
-    retain_command_set(out, tenant, m, 1, byte_max);
-    placeholder.payload = STR("");
-    retain_command_set(out, tenant, &placeholder, 0, 0);
-    buf_deinit(&topic);
+    if (f->tag == RETAIN_TAG_TOPIC_MAX)
+        put->topic_max = f->u64;
+    else if (f->tag == RETAIN_TAG_BYTE_MAX)
+        put->byte_max = f->u64;
+    else if (f->tag == RETAIN_TAG_TOMBSTONE)
+        put->leaves_tombstone = f->u64 != 0;
+    else if (f->tag == RETAIN_TAG_YIELDS_AFTER)
+        put->yields_after = f->u64;
+    else if (f->tag == RETAIN_TAG_CLAIM)
+        put->claim = f->u64;
+    else if (f->tag == RETAIN_TAG_COUNTER)
+        put->counter = f->u64;
+    else if (f->tag == RETAIN_TAG_CLAIM_MAX)
+        put->claim_max = f->u64;
+}
+
+bool retain_put_decode(struct str fields, struct retain_put *out)
+{
+    struct codec_cursor c = codec_cursor_of(fields);
+    struct codec_field f;
+    struct str topic = STR(""), value = STR("");
+    *out = (struct retain_put){.tenant = STR("")};
+    while (codec_record_next(&c, &f)) {
+        if (f.tag == RETAIN_TAG_TENANT && f.is_bytes)
+            out->tenant = f.bytes;
+        else if (f.tag == RETAIN_TAG_TOPIC && f.is_bytes)
+            topic = f.bytes;
+        else if (f.tag == RETAIN_TAG_VALUE && f.is_bytes)
+            value = f.bytes;
+        else
+            put_read_number(out, &f);
+    }
+
+    if (retain_value_decode(value, &out->message))
+        out->message.topic = topic;
+    out->message.order = STR("");
+    return !c.bad;
+}
+
+bool retain_reply_put(struct str reply, struct retain_put_reply *out)
+{
+    struct codec_cursor c = codec_cursor_of(reply);
+    out->outcome = codec_cursor_u8(&c);
+    out->version = codec_cursor_varint(&c);
+    out->later_claim = codec_cursor_varint(&c);
+    return !c.bad;
 }
 
 /* ---- requests and replies -------------------------------------------------------------------- */
@@ -204,6 +244,11 @@ void retain_query_get(struct buf *out, struct str tenant, struct str topic)
     codec_record_bytes(out, RETAIN_TAG_TOPIC, topic);
 }
 
+void retain_query_get_unless(struct buf *out, uint64_t version)
+{
+    codec_record_u64(out, RETAIN_TAG_UNLESS_VERSION, version);
+}
+
 /* Decodes the reply to retain_query_get. A message that has expired at the time hlc counts as
  * absent. */
 enum retain_get retain_reply_get(struct str reply, uint64_t hlc, struct retain_message *out)
@@ -215,6 +260,9 @@ enum retain_get retain_reply_get(struct str reply, uint64_t hlc, struct retain_m
     if (c.p == c.end)
         return RETAIN_GET_NONE;
     struct str key = codec_cursor_sized(&c), value = codec_cursor_sized(&c);
+    if (!c.bad && value.n == 0)
+        return RETAIN_GET_UNCHANGED;
+
     const char *topic = key.n > 0 ? memchr(key.p, 0, key.n) : NULL;
     bool is_message = retain_value_decode(value, out);
     if (c.bad || topic == NULL || !(is_message || retain_tombstone_decode(value, out)))

@@ -181,7 +181,6 @@ void stores_op_send(struct stores_op *op)
                                 .cancel_group = op->cancel_group,
                                 .last = buf_str(&op->last_key),
                                 .is_expendable = op->is_expendable,
-                                .must_be_prompt = op->must_be_prompt,
                                 .patience = op->patience,
                                 .local_term = op->local_term};
         if (op->is_at_most_once)
@@ -202,6 +201,7 @@ void stores_op_send(struct stores_op *op)
 void stores_hold_after(struct stores_client *c, usec_t time)
 {
     kv_client_hold_after(c->kv[STORES_TABLE_INBOX], time);
+    kv_client_hold_after(c->kv[STORES_TABLE_RETAIN], time);
 }
 
 struct stores_delays stores_delays_get(const struct stores_client *c)

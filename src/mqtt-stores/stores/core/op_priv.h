@@ -23,7 +23,6 @@ struct stores_op {
     usec_t deadline;       /* 0: the default timeout from now */
     usec_t grace;          /* kv_proposal.grace; set with the default timeout */
     bool is_will;          /* no grace, as the next connection of its client waits only so long */
-    bool must_be_prompt;   /* commands: kv_proposal.must_be_prompt */
     uint64_t cancel_group; /* commands: kv_proposal.cancel_group */
     uint64_t local_term;   /* commands: kv_proposal.local_term */
     usec_t patience;       /* commands: kv_proposal.patience */

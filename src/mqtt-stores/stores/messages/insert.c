@@ -7,7 +7,8 @@
  * 2. Messages for one receiver stay in order, even if their other receivers differ and ranges change.
  * 3. A message of QoS 2, for a named queue, or of QoS 0 for an ordered group is stored once, although a
  *    new leader may get its command again. If no inbox of its publisher has numbered it, this loop does.
- * 4. Any other message of QoS 0 is not repeated if a leader may have executed its command.
+ * 4. Any other message of QoS 0 is not repeated if a leader may have executed its command. A retained one
+ *    is, as subscribers must end with it.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
@@ -99,6 +100,8 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .has_copies = from->has_copies,
         .awaits_handover = msg->qos == 0,
     };
+    if (stores_can(c, FORMAT_CAN_ORDER_BY_NUMBERS))
+        m.returned_by = from->returned_by;
     if (from->is_moved) {
         m.limits.disk_max = 0;
         m.limits.share.name_bytes_max = 0;
@@ -107,7 +110,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;
     if (m.publisher == 0 && must_be_stored_once(r, count))
         number_insert(c, insert, &m);
-    insert->is_expendable = msg->qos == 0 && m.publisher == 0;
+    insert->is_expendable = msg->qos == 0 && m.publisher == 0 && !msg->is_retain;
 
     /* Each queue remembers a will, or a message of QoS 2. The receivers of a broadcast share that memory,
      * but their messages expire a little later. */
@@ -118,8 +121,9 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     else if (!inbox_is_group(r[count - 1].client)) /* sessions come last */
         m.payload = stores_series_next(c, from->audience, msg, count);
 
-    /* A moved message keeps the order of its queue, not that of its publisher. */
-    if (!from->is_moved && unlikely(stores_broadcast_is_needed(insert, msg, r, count))) {
+    /* A moved or returned message keeps the order of its queue, not that of its publisher. */
+    if (!from->is_moved && from->returned_by == 0 &&
+        unlikely(stores_broadcast_is_needed(insert, msg, r, count))) {
         stores_broadcast_begin(insert, m, msg, r, count);
         return;
     }
@@ -136,5 +140,6 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
 void stores_cancel(struct stores_client *c, uint64_t cancel_group)
 {
     kv_client_cancel(c->kv[STORES_TABLE_INBOX], cancel_group);
+    kv_client_cancel(c->kv[STORES_TABLE_RETAIN], cancel_group);
     stores_broadcasts_cancel(c, cancel_group);
 }

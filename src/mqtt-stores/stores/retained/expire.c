@@ -79,8 +79,8 @@ static void delete_message(struct expire *expire, const struct codec_msg *m)
     deletion->expire = expire;
     retain_key(&deletion->op.key, expire->tenant.view, m->topic);
     retain_command_begin(&deletion->op.bytes);
-    retain_command_set(&deletion->op.bytes, expire->tenant.view, &empty_message, /*topic_max=*/0,
-                       /*byte_max=*/0);
+    retain_command_set(&deletion->op.bytes, &(struct retain_put){.tenant = expire->tenant.view,
+                                                                 .message = empty_message});
     expire->pending_count++;
     stores_op_send(&deletion->op);
 }

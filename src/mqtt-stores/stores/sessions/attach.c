@@ -456,8 +456,9 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
     c->scratch.n = 0;
     if (a->will != NULL) {
         codec_msg_encode(&c->scratch, a->will);
-        codec_msg_encode_origin(&c->scratch,
-                                &(struct codec_msg_origin){a->user, a->address, a->will_login});
+        uint64_t claim = directory_claim_number(c->directory, a->conn_id, /*above=*/0);
+        codec_msg_encode_origin(
+            &c->scratch, &(struct codec_msg_origin){a->user, a->address, a->will_login, claim});
     }
 
     bool is_limited = a->queue_len_max > 0 && a->queue_len_max < INBOX_LIMIT_MAX;

@@ -6,6 +6,7 @@
  * connections are published first (attach.c).
  *
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/hlc.h"
 #include "stores/core/op_priv.h"
 #include "stores/sessions/session_priv.h"
 #include "stores/core/stores_priv.h"
@@ -15,6 +16,7 @@ struct clear {
     stores_done *done;
     void *arg;
     struct str tenant, client;
+    uint64_t claim;
     usec_t deadline;     /* of the client */
     usec_t detach_until; /* of stores_attach_awaits_detach */
     bool has_met_wills;
@@ -43,6 +45,14 @@ static void query_again(struct clear *clear, bool allows_stale_read, usec_t unti
     stores_op_send_again(&clear->op);
 }
 
+/* A client sends Clean Start to a node that hangs. It gives up, and begins a persistent session at another one.
+ * A token from the future is no claim (attach.c). */
+static bool is_of_later_connection(const struct clear *clear, const struct inbox_state *state)
+{
+    return state->token > clear->claim &&
+           hlc_ms(state->token) <= net_loop_time(clear->op.client->net) / USEC_MSEC;
+}
+
 /* Processes what the inbox knows of the client. Decides whether to finish, to ask again or to
  * delete the session. */
 static void on_state_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
@@ -59,6 +69,8 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
 
     if (has_no_session && (!state.has_wills || now >= clear->deadline))
         clear_end(clear, state.has_wills ? OUTCOME_E_EXISTS : OUTCOME_OK);
+    else if (is_of_later_connection(clear, &state))
+        clear_end(clear, OUTCOME_E_CONFLICT);
     else if (now >= clear->deadline)
         clear_end(clear, outcome != OUTCOME_OK ? outcome : OUTCOME_E_UNAVAILABLE);
     else if (!has_state && op->read != KV_READ_STALE)
@@ -85,6 +97,7 @@ void stores_clean_start(struct stores_client *c, struct str tenant, struct str c
         c, STORES_TABLE_INBOX, STR_PACK(&init, &init.tenant, &init.client), on_state_reply);
     clear->done = done;
     clear->arg = arg;
+    clear->claim = directory_claim_number(c->directory, conn_id, /*above=*/0);
     clear->deadline = directory_deadline(c->directory, conn_id);
     clear->op.is_query = true;
     clear->op.deadline = usec_add(net_loop_now(c->net), CONTACT_NEW_LEADER_USEC);

@@ -79,6 +79,7 @@ struct stores_session_info stores_session_info_of(struct net_loop *l, struct str
         .queue_count = s->next > s->acked ? s->next - s->acked - 1 : 0,
         .qos0_count = s->qos0_next > s->qos0_acked ? s->qos0_next - s->qos0_acked - 1 : 0,
         .added_count = count_below(s->next) + count_below(s->qos0_next),
+        .next_seq = s->next,
         .member_count = s->member_count,
         .is_group = inbox_is_group(client),
         .bytes = s->bytes,

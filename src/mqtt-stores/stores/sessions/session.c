@@ -263,7 +263,12 @@ void stores_hurry(struct stores_client *c, const struct stores_session *s)
 static void finish_receive(struct session_op *request, enum outcome outcome,
                            const struct inbox_reply *r)
 {
-    struct stores_exchange e = {outcome, r->exchange, r->floor, r->assigned};
+    struct stores_exchange e = {.outcome = outcome,
+                                .exchange = r->exchange,
+                                .floor = r->floor,
+                                .is_routed = r->is_routed,
+                                .writer = {r->claim, r->counter},
+                                .assigned = r->assigned};
     stores_exchange_cb *cb = request->exchange_cb;
     void *arg = request->arg;
     session_op_free(request);
@@ -281,8 +286,42 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
     request->exchange_cb = cb;
     request->arg = arg;
     request->op.patience = packet->patience;
-    inbox_command_receive(&request->op.bytes, &ref, packet->id);
+
+    struct inbox_packet stored = {.id = packet->id};
+    if (stores_can(c, FORMAT_CAN_ORDER_BY_NUMBERS)) {
+        stored.claim = packet->writer.claim;
+        stored.counter = packet->writer.counter;
+    }
+    inbox_command_receive(&request->op.bytes, &ref, &stored);
     stores_op_send(&request->op);
+}
+
+/* The client may be away for days, so the mark must outlast any failure of the store. */
+static void finish_note_routed(struct session_op *request, enum outcome outcome,
+                               const struct inbox_reply *r)
+{
+    (void)r;
+    if (!outcome_is_temporary(outcome) || !stores_op_retry_forever(&request->op))
+        session_op_free(request);
+}
+
+void stores_qos2_note_routed(struct stores_client *c, const struct stores_session *s,
+                             const struct stores_inbound_qos2 *routed, size_t count,
+                             usec_t patience)
+{
+    if (!stores_can(c, FORMAT_CAN_ORDER_BY_NUMBERS))
+        return;
+
+    struct buf exchanges = {0};
+    for (size_t i = 0; i < count; i++)
+        inbox_exchanges_add(&exchanges, routed[i].packet_id, routed[i].exchange);
+
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_note_routed);
+    struct inbox_ref ref = ref_of(s);
+    request->op.patience = patience;
+    inbox_command_inbound_routed(&request->op.bytes, &ref, buf_str(&exchanges));
+    stores_op_send(&request->op);
+    buf_deinit(&exchanges);
 }
 
 bool stores_exchange_member(struct str assigned, uint64_t group, struct stores_receiver *out)

@@ -146,8 +146,8 @@ static void owner_found(void *arg, enum outcome outcome, const struct directory_
     if (outcome == OUTCOME_E_NO_SESSION)
         outcome = OUTCOME_OK;
     if (!owner && outcome == OUTCOME_OK && !op->is_check_only) {
-        directory_claim(stores_directory(op->stores), op->tenant.view, op->client.view, op->conn_id,
-                        /*is_closed=*/false, claim_done, op);
+        directory_claim(stores_directory(op->stores), op->tenant.view, op->client.view,
+                        &(struct directory_claimant){.conn_id = op->conn_id}, claim_done, op);
         return;
     }
     op->outcome = owner ? OUTCOME_E_NO_SESSION : outcome;

@@ -206,9 +206,10 @@ struct retain_request {
     bool is_clear;
 };
 
-static void retain_put_done(void *arg, enum outcome o)
+static void retain_put_done(void *arg, enum outcome o, uint64_t version)
 {
     struct retain_request *p = arg;
+    (void)version;
     if (o == OUTCOME_OK)
         api_reply_text(p->request, 200, p->is_clear ? "CLEARED" : "RETAINED");
     else if (o == OUTCOME_E_FULL || outcome_is_unavailable(o))

@@ -142,42 +142,6 @@ START_TEST(command_is_not_repeated_while_the_former_leader_may_answer)
 }
 END_TEST
 
-struct prompt {
-    struct replicas *replicas;
-    struct answers *log;
-    enum outcome outcome;
-};
-
-static void on_late(void *arg, const struct kv_reply *reply)
-{
-    struct prompt *x = arg;
-    x->outcome = reply->outcome;
-    propose(x->replicas, "1", x->log);
-}
-
-/* The process stops for a while after it has sent a command, which its leader then refuses. */
-START_TEST(prompt_command_is_not_repeated_after_a_stop)
-{
-    struct replicas s;
-    struct answers log = {0};
-    struct prompt x = {&s, &log, OUTCOME_OK};
-    struct kv_proposal p = {
-        .key = STR("k"), .command = STR("0"), .deadline = UINT64_MAX, .must_be_prompt = true};
-    replicas_init(&s);
-    (void)replicas_report_leader(&s, &node_a, 1, true);
-    kv_client_propose_repeatable(s.client, &p, on_late, &x);
-    propose(&s, "2", &log);
-    net_loop_turn(s.net, 0);
-    ck_assert_int_eq(usleep(600 * USEC_MSEC), 0);
-    replicas_answer(&s, OUTCOME_E_LOST);
-    propose(&s, "3", &log);
-    answer_all(&s);
-    ck_assert_str_eq(outcome_name(x.outcome), "late");
-    ck_assert_str_eq(log.text, "123");
-    replicas_deinit(&s);
-}
-END_TEST
-
 static void on_end(void *arg, const struct kv_reply *reply)
 {
     *(enum outcome *)arg = reply->outcome;
@@ -298,7 +262,6 @@ Suite *suite_order(void)
     tcase_add_test(t, command_is_not_repeated_while_the_former_leader_may_answer);
     tcase_add_test(t, refused_batch_is_retried_first);
     tcase_add_test(t, new_leader_gets_the_oldest_batch_first);
-    tcase_add_test(t, prompt_command_is_not_repeated_after_a_stop);
     tcase_add_loop_test(t, local_command_runs_only_in_its_term, 0, 3);
     tcase_add_test(t, repeated_command_ends_as_unknown_when_the_node_stops);
     tcase_add_test(t, held_commands_are_sent_later_or_cancelled);

@@ -3,6 +3,8 @@
 
 #include "directory/directory_priv.h"
 
+#define CLAIMANT(id) (&(struct directory_claimant){.conn_id = (id)})
+
 /* Registers a connection of another node here; another registrar granted this number. */
 static inline void directory_register(struct directory_loop *d, struct str tenant,
                                       struct str client, uint64_t conn_id, uint64_t number)

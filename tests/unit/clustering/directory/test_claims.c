@@ -102,16 +102,16 @@ static void answer_done(void *arg, enum outcome outcome)
 START_TEST(client_has_one_owner_at_a_time)
 {
     struct answer a, b = {0}, c = {0}, killed = {0};
-    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, 1, false, answer_done, &a));
+    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, CLAIMANT(1), answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    directory_claim(dir[1], TENANT, CLIENT_ID, 2, false, answer_done, &b);
+    directory_claim(dir[1], TENANT, CLIENT_ID, CLAIMANT(2), answer_done, &b);
     for (int i = 0; i < 5; i++)
         turn();
     ck_assert(!b.is_done); /* not before the first owner has released it */
     ck_assert_uint_eq(observed.disconnects, 1);
     ck_assert_uint_eq(observed.disconnect_conn_id, 1);
     ck_assert_int_eq(observed.why, DIRECTORY_DISCONNECT_TAKEOVER);
-    directory_claim(dir[0], TENANT, CLIENT_ID, 3, false, answer_done,
+    directory_claim(dir[0], TENANT, CLIENT_ID, CLAIMANT(3), answer_done,
                     &c); /* a newer claim replaces the waiting one */
     wait_for(&b);
     ck_assert_int_eq(b.outcome, OUTCOME_E_CONFLICT);
@@ -132,10 +132,10 @@ START_TEST(client_has_one_owner_at_a_time)
     ck_assert_int_eq(killed.outcome, OUTCOME_E_NO_SESSION);
 
     /* a kill is answered when its owner is gone, also if the next connection already waits */
-    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, 4, false, answer_done, &a));
+    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, CLAIMANT(4), answer_done, &a));
     killed = b = (struct answer){0};
     directory_kill(dir[1], TENANT, CLIENT_ID, answer_done, &killed);
-    directory_claim(dir[1], TENANT, CLIENT_ID, 5, false, answer_done, &b);
+    directory_claim(dir[1], TENANT, CLIENT_ID, CLAIMANT(5), answer_done, &b);
     for (int i = 0; i < 5; i++)
         turn();
     directory_release(dir[0], TENANT, CLIENT_ID, 4);
@@ -150,13 +150,32 @@ END_TEST
 START_TEST(abandoned_attempt_on_a_slow_loop_does_not_end_the_next)
 {
     struct answer abandoned, next;
-    CALL_AND_WAIT(next, directory_claim(dir[0], TENANT, CLIENT_ID, 2, false, answer_done, &next));
+    CALL_AND_WAIT(next,
+                  directory_claim(dir[0], TENANT, CLIENT_ID, CLAIMANT(2), answer_done, &next));
     ck_assert_int_eq(next.outcome, OUTCOME_OK);
 
     closed_conn_id = 1;
     CALL_AND_WAIT(abandoned,
-                  directory_claim(dir[1], TENANT, CLIENT_ID, 1, false, answer_done, &abandoned));
+                  directory_claim(dir[1], TENANT, CLIENT_ID, CLAIMANT(1), answer_done, &abandoned));
     ck_assert_int_ne(abandoned.outcome, OUTCOME_OK);
+    ck_assert_uint_eq(observed.disconnects, 0);
+    directory_release(dir[0], TENANT, CLIENT_ID, 2);
+}
+END_TEST
+
+/* The client has given up a node that hung, but could not close that connection. */
+START_TEST(old_connect_does_not_end_a_later_connection)
+{
+    struct answer old, next;
+    struct directory_claimant unread = {.conn_id = 1, .age = (usec_t)(_i + 1) * 30 * USEC_SEC};
+    CALL_AND_WAIT(next, directory_claim(dir[0], TENANT, CLIENT_ID,
+                                        &(struct directory_claimant){
+                                            .conn_id = 2, .age = (usec_t)_i * 30 * USEC_SEC},
+                                        answer_done, &next));
+    ck_assert_int_eq(next.outcome, OUTCOME_OK);
+
+    CALL_AND_WAIT(old, directory_claim(dir[1], TENANT, CLIENT_ID, &unread, answer_done, &old));
+    ck_assert_int_eq(old.outcome, OUTCOME_E_CONFLICT);
     ck_assert_uint_eq(observed.disconnects, 0);
     directory_release(dir[0], TENANT, CLIENT_ID, 2);
 }
@@ -165,11 +184,11 @@ END_TEST
 START_TEST(claim_waits_for_the_current_owner)
 {
     struct answer a, b;
-    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, 1, false, answer_done, &a));
-    CALL_AND_WAIT(b, directory_claim(dir[1], TENANT, CLIENT_ID, 2, false, answer_done, &b));
+    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, CLAIMANT(1), answer_done, &a));
+    CALL_AND_WAIT(b, directory_claim(dir[1], TENANT, CLIENT_ID, CLAIMANT(2), answer_done, &b));
     ck_assert_int_eq(b.outcome, OUTCOME_E_UNAVAILABLE);
     directory_release(dir[0], TENANT, CLIENT_ID, 1);
-    CALL_AND_WAIT(b, directory_claim(dir[1], TENANT, CLIENT_ID, 4, false, answer_done, &b));
+    CALL_AND_WAIT(b, directory_claim(dir[1], TENANT, CLIENT_ID, CLAIMANT(4), answer_done, &b));
     ck_assert_int_eq(b.outcome, OUTCOME_OK);
     directory_release(dir[1], TENANT, CLIENT_ID, 4);
 }
@@ -180,8 +199,9 @@ END_TEST
 START_TEST(closed_connection_does_not_end_another)
 {
     struct answer a, b = {0};
-    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, 1, false, answer_done, &a));
-    directory_claim(dir[1], TENANT, CLIENT_ID, 2, true, answer_done, &b);
+    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, CLAIMANT(1), answer_done, &a));
+    directory_claim(dir[1], TENANT, CLIENT_ID,
+                    &(struct directory_claimant){.conn_id = 2, .is_closed = true}, answer_done, &b);
     for (int i = 0; i < 5; i++)
         turn();
     ck_assert(!b.is_done);
@@ -214,7 +234,7 @@ START_TEST(later_connection_wins_when_registrars_meet)
 {
     struct answer a, found;
     register_remote_owner(70, 5);
-    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, 1, false, answer_done, &a));
+    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, CLAIMANT(1), answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     register_remote_owner(71, 4);
     register_remote_owner(72, 0); /* of a release without numbers */
@@ -239,7 +259,7 @@ START_TEST(later_connection_wins_whenever_its_registrar_started)
     for (unsigned i = 0; i < 2; i++)
         net_loop_time_set(
             loop[i], (int64_t)(net_loop_time(loop[i]) - net_loop_now(loop[i]) + 3600 * USEC_SEC));
-    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, 1, false, answer_done, &a));
+    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, CLAIMANT(1), answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     register_remote_owner(70, hlc_of_ms((net_loop_time(loop[0]) - 60 * USEC_SEC) / USEC_MSEC));
     ck_assert_uint_eq(observed.disconnects, 0);
@@ -252,8 +272,9 @@ END_TEST
 START_TEST(tenants_are_separate)
 {
     struct answer a, b;
-    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, 1, false, answer_done, &a));
-    CALL_AND_WAIT(b, directory_claim(dir[1], STR("other"), CLIENT_ID, 2, false, answer_done, &b));
+    CALL_AND_WAIT(a, directory_claim(dir[0], TENANT, CLIENT_ID, CLAIMANT(1), answer_done, &a));
+    CALL_AND_WAIT(b,
+                  directory_claim(dir[1], STR("other"), CLIENT_ID, CLAIMANT(2), answer_done, &b));
     ck_assert_int_eq(b.outcome, OUTCOME_OK);
     ck_assert_uint_eq(observed.disconnects, 0);
 }
@@ -270,6 +291,7 @@ static TCase *test_case_claims(void)
     tcase_add_test(t, abandoned_attempt_on_a_slow_loop_does_not_end_the_next);
     tcase_add_test(t, later_connection_wins_when_registrars_meet);
     tcase_add_test(t, later_connection_wins_whenever_its_registrar_started);
+    tcase_add_loop_test(t, old_connect_does_not_end_a_later_connection, 0, 2);
     tcase_add_test(t, tenants_are_separate);
     return t;
 }

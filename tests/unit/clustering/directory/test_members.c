@@ -6,6 +6,7 @@
 #include "cluster/link.h"
 #include "cluster/traffic.h"
 #include "directory/directory_priv.h"
+#include "unit/clustering/directory/register.h"
 #include "unit/clustering/directory/suites.h"
 
 #define NODES 3
@@ -546,7 +547,7 @@ END_TEST
 START_TEST(claim_is_repeated_only_for_its_current_registrar)
 {
     directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
-    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
+    directory_claim(d, STR("t"), STR("c"), CLAIMANT(1), claim_done, NULL);
     uint8_t first = call[0].to.b[0], next = 3 - first;
     ck_assert_int_eq(call[0].message.kind, DIRECTORY_CLAIM);
     receive_from_registrar(first, DIRECTORY_REPEAT_CLAIM, 77);
@@ -566,7 +567,7 @@ START_TEST(late_grant_of_a_former_registrar_is_ignored)
 {
     directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
     granted_count = 0;
-    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
+    directory_claim(d, STR("t"), STR("c"), CLAIMANT(1), claim_done, NULL);
     uint8_t first = call[0].to.b[0], next = 3 - first;
     send_and_complete(first, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
     receive_from_registrar(first, DIRECTORY_GRANT, 0);
@@ -582,7 +583,7 @@ START_TEST(late_grant_is_ignored_when_the_claim_has_returned)
 {
     directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
     granted_count = 0;
-    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
+    directory_claim(d, STR("t"), STR("c"), CLAIMANT(1), claim_done, NULL);
     uint8_t first = call[0].to.b[0], next = 3 - first;
     struct directory_message grant = {
         .kind = DIRECTORY_GRANT, .tenant = STR("t"), .client = STR("c"), .token = 1};
@@ -610,7 +611,7 @@ START_TEST(registrar_that_does_not_know_an_owner_learns_it)
 {
     directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
     granted_count = 0;
-    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
+    directory_claim(d, STR("t"), STR("c"), CLAIMANT(1), claim_done, NULL);
     uint8_t registrar = call[0].to.b[0];
     receive_from_registrar(registrar, DIRECTORY_GRANT, 0);
     ck_assert_uint_eq(granted_count, 1);
@@ -624,7 +625,7 @@ END_TEST
 START_TEST(restarted_registrar_keeps_the_owners_that_register_again)
 {
     directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
-    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
+    directory_claim(d, STR("t"), STR("c"), CLAIMANT(1), claim_done, NULL);
     uint8_t registrar = call[0].to.b[0];
     receive_from_registrar(registrar, DIRECTORY_GRANT, 0);
     view.member[registrar].epoch = 2;

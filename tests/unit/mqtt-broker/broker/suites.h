@@ -21,4 +21,4 @@ Suite *suite_connect(void);
 Suite *suite_loop_link(void);
 Suite *suite_settings_update(void);
 Suite *suite_move_rate(void);
-Suite *suite_overtaken(void);
+Suite *suite_versions(void);

@@ -56,6 +56,7 @@ struct call {
     stores_inserted_cb *inserted;
     stores_exchange_cb *exchange;
     stores_session_info_cb *session_info;
+    stores_retain_put_cb *put;
     stores_retained_cb *retained;
     stores_fetched_cb *fetched;
     const struct stores_delivery *delivery; /* for fetched; NULL: none */
@@ -114,6 +115,17 @@ static void complete_retained(const struct call *call)
                                                         .msg_count = has_page ? countof(msg) : 0});
 }
 
+/* With retained messages, the session subscribes to them. */
+static void complete_session_info(const struct call *call)
+{
+    const struct stores *s = call->stores;
+    call->session_info(
+        call->arg, call->outcome,
+        &(struct stores_session_info){.incarnation = s->last_number,
+                                      .next_seq = s->queued ? s->queued->seq + 1 : 1,
+                                      .filters = s->has_retained ? STR("f/#") : STR("")});
+}
+
 static void call_complete(struct net_loop *here, struct net_message *message)
 {
     struct call *call = container_of(message, struct call, message);
@@ -138,7 +150,9 @@ static void call_complete(struct net_loop *here, struct net_message *message)
         call->exchange(call->arg, &(struct stores_exchange){
                                       .outcome = outcome, .exchange = ++call->stores->last_number});
     if (call->session_info)
-        call->session_info(call->arg, outcome, &(struct stores_session_info){.detached_ms = 0});
+        complete_session_info(call);
+    if (call->put)
+        call->put(call->arg, outcome, outcome == OUTCOME_OK ? ++call->stores->last_number : 0);
     if (call->retained)
         complete_retained(call);
     if (call->fetched)
@@ -376,13 +390,24 @@ bool directory_has_majority(const struct directory_loop *d)
 }
 
 void directory_claim(struct directory_loop *d, struct str tenant, struct str client,
-                     uint64_t conn_id, bool is_closed, directory_done *done, void *arg)
+                     const struct directory_claimant *who, directory_done *done, void *arg)
 {
     (void)tenant;
     (void)client;
-    (void)conn_id;
-    (void)is_closed;
+    (void)who;
     call_with_done(d->client, FAKE_STORES_CLAIM, done, arg);
+}
+
+uint64_t directory_claim_number(struct directory_loop *d, uint64_t conn_id, uint64_t above)
+{
+    (void)d;
+    return above + conn_id;
+}
+
+bool directory_was_absent(const struct directory_loop *d)
+{
+    (void)d;
+    return false;
 }
 
 void directory_release(struct directory_loop *d, struct str tenant, struct str client,
@@ -541,6 +566,13 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
     call_new(c, FAKE_STORES_RECEIVE, arg)->exchange = cb;
 }
 
+void stores_qos2_note_routed(struct stores_client *c, const struct stores_session *s,
+                             const struct stores_inbound_qos2 *routed, size_t count,
+                             usec_t patience)
+{
+    (void)c, (void)s, (void)routed, (void)count, (void)patience;
+}
+
 bool stores_exchange_member(struct str assigned, uint64_t group, struct stores_receiver *out)
 {
     (void)assigned;
@@ -607,8 +639,9 @@ bool stores_group_holder(struct str holder, struct stores_receiver *out, uint32_
 
 bool stores_session_filter(struct str *rest, struct stores_session_filter *out)
 {
-    (void)rest, (void)out;
-    return false;
+    *out = (struct stores_session_filter){.filter = *rest, .qos = 1};
+    *rest = STR("");
+    return out->filter.n > 0;
 }
 
 /* The tenant of the tests has no limits. */
@@ -719,7 +752,7 @@ void stores_await_wills(struct stores_client *c, struct str tenant, struct str c
 }
 
 void stores_retain_put(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
-                       const struct stores_retain_rules *rules, stores_done *done, void *arg)
+                       const struct stores_retain_rules *rules, stores_retain_put_cb *cb, void *arg)
 {
     (void)tenant;
     (void)rules;
@@ -727,12 +760,13 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
     s->retain_puts++;
     s->retain_streak = str_eq(msg->topic, str_of(s->last_topic)) ? s->retain_streak + 1 : 1;
     str_copy(s->last_topic, sizeof s->last_topic, msg->topic);
-    call_with_done(c, FAKE_STORES_RETAIN_PUT, done, arg);
+    call_new(c, FAKE_STORES_RETAIN_PUT, arg)->put = cb;
 }
 
 void stores_retain_last_write(struct stores_client *c, struct str tenant, struct str topic,
-                              stores_retained_cb *cb, void *arg)
+                              uint64_t unless_version, stores_retained_cb *cb, void *arg)
 {
+    (void)unless_version;
     stores_retain_match(c, tenant, topic, STR(""), 1, cb, arg);
 }
 

@@ -208,15 +208,15 @@ START_TEST(inbound_qos2)
     fixture_open(&w);
     struct inbox_attach a = attach_of("c", 1);
     struct inbox_ref ref = attach(&w, &a);
-    inbox_command_receive(&w.command, &ref, 9);
+    inbox_command_receive(&w.command, &ref, &(struct inbox_packet){.id = 9});
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     ck_assert_uint_eq(w.reply.exchange, 1);
     ck_assert_uint_eq(w.reply.floor, 1);
-    inbox_command_receive(&w.command, &ref, 9);
+    inbox_command_receive(&w.command, &ref, &(struct inbox_packet){.id = 9});
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     ck_assert_uint_eq(w.reply.exchange, 1);
     ck_assert(w.reply.is_present);
-    inbox_command_receive(&w.command, &ref, 8);
+    inbox_command_receive(&w.command, &ref, &(struct inbox_packet){.id = 8});
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     ck_assert_uint_eq(w.reply.exchange, 2);
     a.owner.node.b[0] = 2;
@@ -237,11 +237,42 @@ START_TEST(inbound_qos2)
     inbox_command_release(&w.command, &ref, 8);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     replica_reload(&w.r);
-    inbox_command_receive(&w.command, &ref, 9);
+    inbox_command_receive(&w.command, &ref, &(struct inbox_packet){.id = 9});
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     ck_assert_uint_eq(w.reply.exchange, 3); /* numbers are never reused */
-    inbox_command_receive(&w.command, &ref, 0);
+    inbox_command_receive(&w.command, &ref, &(struct inbox_packet){.id = 0});
     ck_assert_uint_eq(apply(&w), INBOX_E_INVALID);
+    fixture_close(&w);
+}
+END_TEST
+
+/* Packet identifier 9 is used a second time, and the note about its first message comes late. */
+START_TEST(repeated_publish_learns_what_the_first_one_has_done)
+{
+    struct fixture w;
+    struct buf routed = {0};
+    fixture_open(&w);
+    struct inbox_attach a = attach_of("c", 1);
+    struct inbox_ref ref = attach(&w, &a);
+    inbox_exchanges_add(&routed, 9, 1);
+
+    for (uint64_t exchange = 1; exchange <= 2; exchange++) {
+        inbox_command_receive(&w.command, &ref, &(struct inbox_packet){9, 100, exchange});
+        ck_assert_uint_eq(apply(&w), INBOX_OK);
+        ck_assert(!w.reply.is_routed);
+        inbox_command_inbound_routed(&w.command, &ref, buf_str(&routed));
+        ck_assert_uint_eq(apply(&w), INBOX_OK);
+        replica_reload(&w.r);
+
+        inbox_command_receive(&w.command, &ref, &(struct inbox_packet){9, 200, 7});
+        ck_assert_uint_eq(apply(&w), INBOX_OK);
+        ck_assert_int_eq(w.reply.is_routed, exchange == 1);
+        ck_assert_uint_eq(w.reply.claim, 100);
+        ck_assert_uint_eq(w.reply.counter, exchange);
+        inbox_command_release(&w.command, &ref, 9);
+        ck_assert_uint_eq(apply(&w), INBOX_OK);
+    }
+    buf_deinit(&routed);
     fixture_close(&w);
 }
 END_TEST
@@ -669,6 +700,7 @@ Suite *inbox_suite(void)
     tcase_add_test(t, first_phase_of_a_message_is_a_new_row);
     tcase_add_loop_test(t, qos0_messages, 0, 2);
     tcase_add_test(t, inbound_qos2);
+    tcase_add_test(t, repeated_publish_learns_what_the_first_one_has_done);
     tcase_add_loop_test(t, duplicate_exchanges_are_dropped, 0, 2);
     tcase_add_loop_test(t, late_inserts_of_a_finished_exchange_are_dropped, 0, 2);
     tcase_add_loop_test(t, fixed_floor_changes_no_result, 0, 10);

@@ -27,7 +27,7 @@ START_TEST(attach_fences_the_former_owner)
 
     ck_assert_uint_eq(detach(&w, &one, 100, true), INBOX_E_CONFLICT);
     ck_assert_uint_eq(commit(&w, &one, 0, 0, 0), INBOX_E_CONFLICT);
-    inbox_command_receive(&w.command, &one, 1);
+    inbox_command_receive(&w.command, &one, &(struct inbox_packet){.id = 1});
     ck_assert_uint_eq(apply(&w), INBOX_E_CONFLICT);
     struct inbox_sub sub = {.filter = STR("a/+"), .options = 1, .sub_id = 5};
     inbox_command_sub(&w.command, &one, &sub, 0);

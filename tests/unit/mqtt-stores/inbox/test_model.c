@@ -130,7 +130,8 @@ static void put_random(struct rng *r, struct buf *out, struct model *m, struct f
                                                          rng_below(r, 3000), 0});
         break;
     case 7:
-        inbox_command_receive(out, &ref, (uint16_t)rng_between(r, 1, 4));
+        inbox_command_receive(out, &ref,
+                              &(struct inbox_packet){.id = (uint16_t)rng_between(r, 1, 4)});
         break;
     case 8:
         inbox_command_release(out, &ref, (uint16_t)rng_between(r, 1, 4));

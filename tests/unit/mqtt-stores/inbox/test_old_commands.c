@@ -86,7 +86,7 @@ START_TEST(shared_member_of_an_exchange_is_fixed)
     struct inbox_ref ref = attach(&w, &a);
     ck_assert(!assign_returns(&w, &ref, 7, "one", "", "one")); /* no such exchange */
     ck_assert_uint_eq(w.reply.outcome, INBOX_E_INVALID);
-    inbox_command_receive(&w.command, &ref, 9);
+    inbox_command_receive(&w.command, &ref, &(struct inbox_packet){.id = 9});
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     ck_assert(assign_returns(&w, &ref, 7, "one", "", "one"));
     ck_assert(assign_returns(&w, &ref, 8, "two", "", "two"));
@@ -155,7 +155,7 @@ START_TEST(repeated_exchange_names_the_groups_that_have_a_member)
     fixture_open(&w);
     struct inbox_attach a = attach_of("c", 1);
     struct inbox_ref ref = attach(&w, &a);
-    inbox_command_receive(&w.command, &ref, 9);
+    inbox_command_receive(&w.command, &ref, &(struct inbox_packet){.id = 9});
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     ck_assert_uint_eq(w.reply.assigned.n, 0);
     ck_assert(assign_returns(&w, &ref, 6, "Q", "", "Q")); /* the queue of the group */
@@ -163,7 +163,7 @@ START_TEST(repeated_exchange_names_the_groups_that_have_a_member)
     ck_assert(assign_returns(&w, &ref, 8, "\3clean session", "", "\3clean session"));
     replica_reload(&w.r);
 
-    inbox_command_receive(&w.command, &ref, 9);
+    inbox_command_receive(&w.command, &ref, &(struct inbox_packet){.id = 9});
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     struct inbox_receiver member = {0};
     for (uint64_t group = 5; group <= 8; group++)

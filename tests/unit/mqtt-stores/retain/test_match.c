@@ -32,7 +32,10 @@ static uint8_t set(struct fixture *w, const struct retain_message *m, uint64_t t
 {
     w->command.n = 0;
     retain_command_begin(&w->command);
-    retain_command_set(&w->command, STR("t"), m, topic_max, byte_max);
+    retain_command_set(&w->command, &(struct retain_put){.tenant = STR("t"),
+                                                         .message = *m,
+                                                         .topic_max = topic_max,
+                                                         .byte_max = byte_max});
     struct str reply = replica_apply(&w->r, hlc_of_ms(w->ms) + 1, buf_str(&w->command), true);
     ck_assert_uint_eq(reply.n, 1);
     return (uint8_t)reply.p[0];
@@ -161,40 +164,6 @@ START_TEST(tenant_limits)
     ck_assert_uint_eq(set(&w, &m, 0, s.bytes), RETAIN_E_FULL);
     m.payload = STR("1234");
     ck_assert_uint_eq(set(&w, &m, 0, s.bytes), 0);
-    fixture_close(&w);
-}
-END_TEST
-
-static uint8_t replace(struct fixture *w, const char *topic, uint64_t hlc)
-{
-    struct retain_message m = {
-        .topic = str_of(topic), .payload = STR("late"), .hlc = hlc, .expiry_sec = UINT32_MAX};
-    w->command.n = 0;
-    retain_command_begin(&w->command);
-    retain_command_replace(&w->command, STR("t"), &m, 0);
-    struct str reply = replica_apply(&w->r, hlc_of_ms(w->ms) + 1, buf_str(&w->command), true);
-    ck_assert_uint_eq(reply.n, 3);
-    return (uint8_t)reply.p[1];
-}
-
-START_TEST(replacing_needs_an_existing_message)
-{
-    struct fixture w;
-    struct buf topics = {0};
-    fixture_open(&w);
-    uint64_t now = hlc_of_ms(w.ms);
-    ck_assert_uint_eq(replace(&w, "a", now), RETAIN_E_FULL);
-    (void)match_pages(&w, "t", STR("#"), 10, &topics);
-    ck_assert_uint_eq(topics.n, 0);
-    put(&w, "a", "x");
-    ck_assert_uint_eq(replace(&w, "a", now - 1), RETAIN_E_OLD);
-    ck_assert_uint_eq(replace(&w, "a", now + 2), 0);
-    ck_assert_uint_eq(replace(&w, "b", now + 2), RETAIN_E_FULL);
-    put(&w, "b/", "x"); /* the second topic of the command */
-    ck_assert_uint_eq(replace(&w, "b", now + 2), RETAIN_E_FULL);
-    (void)match_pages(&w, "t", STR("#"), 10, &topics);
-    ck_str(buf_str(&topics), STR("a b/ "));
-    buf_deinit(&topics);
     fixture_close(&w);
 }
 END_TEST
@@ -354,7 +323,10 @@ START_TEST(random_operations_match_a_model)
         a.ms += rng_below(&r, 1000);
         a.command.n = 0;
         retain_command_begin(&a.command);
-        retain_command_set(&a.command, STR("t"), &m, 200, 100000);
+        retain_command_set(&a.command, &(struct retain_put){.tenant = STR("t"),
+                                                            .message = m,
+                                                            .topic_max = 200,
+                                                            .byte_max = 100000});
         struct str one = replica_apply(&a.r, hlc_of_ms(a.ms), buf_str(&a.command), true);
         struct str two = replica_apply(&b.r, hlc_of_ms(a.ms), buf_str(&a.command), false);
         ck_assert(str_eq(one, two));
@@ -394,7 +366,7 @@ START_TEST(paging_over_many_topics)
         retain_command_begin(&w.command);
         struct retain_message m = {
             .topic = str_of(topic), .payload = STR("p"), .expiry_sec = UINT32_MAX};
-        retain_command_set(&w.command, STR("t"), &m, 0, 0);
+        retain_command_set(&w.command, &(struct retain_put){.tenant = STR("t"), .message = m});
         range_out_reset(&w.r.out);
         w.r.ops->apply(w.r.m,
                        &(struct range_apply){
@@ -439,7 +411,6 @@ Suite *match_suite(void)
     tcase_add_test(t, retain_commands);
     tcase_add_test(t, large_payloads);
     tcase_add_test(t, tenant_limits);
-    tcase_add_test(t, replacing_needs_an_existing_message);
     tcase_add_test(t, message_expiry);
     tcase_add_test(t, wildcard_matching);
     tcase_add_loop_test(t, random_operations_match_a_model, 0, 4);

@@ -95,7 +95,8 @@ static uint8_t set(struct model *m, struct str topic, struct str payload, uint32
                                  .expiry_sec = expiry_sec,
                                  .qos = 1};
     retain_command_begin(&b);
-    retain_command_set(&b, TENANT, &msg, topic_max, 0);
+    retain_command_set(
+        &b, &(struct retain_put){.tenant = TENANT, .message = msg, .topic_max = topic_max});
     return apply(m, &b);
 }
 
@@ -374,7 +375,7 @@ START_TEST(topic_limit_and_order_of_pages)
     struct retain_message old = {
         .topic = STR("b"), .payload = STR("0"), .hlc = 5, .expiry_sec = UINT32_MAX};
     retain_command_begin(&b);
-    retain_command_set(&b, TENANT, &old, 0, 0);
+    retain_command_set(&b, &(struct retain_put){.tenant = TENANT, .message = old});
     ck_assert_uint_eq(apply(m, &b), RETAIN_E_OLD);
     buf_put_str(&b, STR("junk"));
     ck_assert_uint_eq(apply(m, &b), 255);
@@ -392,11 +393,12 @@ END_TEST
 
 Suite *match_suite(void);
 Suite *tombstones_suite(void);
+Suite *put_suite(void);
 
 Suite *unit_suites(int i)
 {
     if (i > 0)
-        return i == 1 ? match_suite() : i == 2 ? tombstones_suite() : NULL;
+        return i == 1 ? match_suite() : i == 2 ? tombstones_suite() : i == 3 ? put_suite() : NULL;
     Suite *s = suite_create("retain");
     TCase *t = tcase_create("all");
     tcase_set_timeout(t, 120);

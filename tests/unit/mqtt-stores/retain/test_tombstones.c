@@ -44,10 +44,9 @@ static uint8_t write_at(const char *topic, const char *payload, uint64_t hlc)
                                .hlc = hlc,
                                .expiry_sec = UINT32_MAX};
     retain_command_begin(&command);
-    if (m.payload.n == 0)
-        retain_command_clear(&command, TENANT, &m);
-    else
-        retain_command_set(&command, TENANT, &m, 1, 0);
+    retain_command_set(
+        &command, &(struct retain_put){
+                      .tenant = TENANT, .message = m, .topic_max = 1, .leaves_tombstone = true});
     apply(&command);
     ck_assert_uint_eq(out.reply.n, 1);
     return out.reply.p[0];

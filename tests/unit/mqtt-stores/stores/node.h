@@ -223,12 +223,18 @@ static inline void on_retained_page(void *arg, const struct stores_retained *r)
     answer_done(a, r->outcome);
 }
 
+static inline void on_put(void *arg, enum outcome outcome, uint64_t version)
+{
+    (void)version;
+    answer_done(arg, outcome);
+}
+
 static inline void retain(struct str topic, struct str payload)
 {
     struct answer a;
     struct codec_msg m = {.topic = topic, .payload = payload, .qos = 1, .is_retain = true};
-    CALL_AND_WAIT(a, stores_retain_put(client[0], TENANT, &m, &(struct stores_retain_rules){0},
-                                       answer_done, &a));
+    CALL_AND_WAIT(
+        a, stores_retain_put(client[0], TENANT, &m, &(struct stores_retain_rules){0}, on_put, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
 }
 

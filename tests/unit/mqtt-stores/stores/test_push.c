@@ -2,6 +2,7 @@
 #include "inbox/inbox.h"
 #include "stores/sessions/live_priv.h"
 #include "stores/sessions/push_priv.h"
+#include "unit/clustering/directory/register.h"
 #include "unit/mqtt-stores/stores/node.h"
 
 /* As if a new leader had already pushed a later message: only the stored one is still delivered. */
@@ -96,7 +97,7 @@ START_TEST(nothing_calls_back_a_host_that_is_gone)
     stores_stop(stores);
 
     directory_release(directory, TENANT, CLIENT_ID, /*conn_id=*/1);
-    directory_claim(directory, TENANT, CLIENT_ID, /*conn_id=*/2, false, answer_done, &late);
+    directory_claim(directory, TENANT, CLIENT_ID, CLAIMANT(2), answer_done, &late);
     stores_commit(client[1], &session, &(struct stores_commit){0}, answer_done, &late);
     stores_forget_requests(stores);
     for (unsigned i = 0; i < 4; i++)

@@ -101,7 +101,7 @@ START_TEST(attach_succeeds_with_a_stored_token_of_the_future)
     number_claims_from(net_loop_time(loop[1]) / USEC_MSEC + 9000);
     struct stores_session s = attach(1, false, &a);
     number_claims_from(0);
-    CALL_AND_WAIT(a, directory_claim(stores_directory(client[1]), TENANT, CLIENT_ID, 2, false,
+    CALL_AND_WAIT(a, directory_claim(stores_directory(client[1]), TENANT, CLIENT_ID, CLAIMANT(2),
                                      answer_done, &a));
     struct stores_session s2 = attach(2, false, &a);
     ck_assert(a.attached.is_present);
@@ -118,7 +118,7 @@ START_TEST(attach_succeeds_long_after_its_claim)
     struct stores_session s = attach(1, false, &a);
     number_claims_from(0);
     wait_usec(2 * USEC_MSEC);
-    CALL_AND_WAIT(a, directory_claim(stores_directory(client[1]), TENANT, CLIENT_ID, 2, false,
+    CALL_AND_WAIT(a, directory_claim(stores_directory(client[1]), TENANT, CLIENT_ID, CLAIMANT(2),
                                      answer_done, &a));
     wait_usec(USEC_SEC + 100 * USEC_MSEC);
     struct stores_session s2 = attach(2, false, &a);
@@ -131,7 +131,7 @@ END_TEST
 START_TEST(late_attach_of_an_older_connection_fails)
 {
     struct answer a;
-    CALL_AND_WAIT(a, directory_claim(stores_directory(client[0]), TENANT, CLIENT_ID, 1, false,
+    CALL_AND_WAIT(a, directory_claim(stores_directory(client[0]), TENANT, CLIENT_ID, CLAIMANT(1),
                                      answer_done, &a));
     for (unsigned i = 0; i < 2; i++)
         directory_register(stores_directory(client[i]), TENANT, CLIENT_ID, 2, 1000);

@@ -1,0 +1,74 @@
+/* Ends a connection whose client has connected again.
+ *
+ * A sensor publishes, says DISCONNECT and closes. It is back at once, while these packets still wait unread
+ * behind a SUBSCRIBE, at a gate, or for the next turn. Ending the connection now would lose the message and
+ * publish the will. So a connection whose client has finished sending ends by itself, at the end of its input.
+ * The new one waits for that.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/client/takeover_priv.h"
+
+#include "broker/client/input_priv.h"
+#include "broker/client/overtake_priv.h"
+#include "net/pace.h"
+
+/* The input of a client with a rate limit can last for minutes, and its next CONNECT must not fail. */
+#define INPUT_USEC_MAX CONTACT_OPERATION_USEC
+
+void broker_takeover_end(struct broker_conn *c)
+{
+    broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_SESSION_TAKEN_OVER);
+}
+
+/* A device may switch its radio off without closing the connection. */
+static bool has_finished_sending(struct broker_conn *c)
+{
+    if (net_stream_is_closed_by_peer(c->stream))
+        return true;
+    if (!c->is_open)
+        return false;
+
+    struct buf bytes = {0};
+    struct codec_mqtt_packet packet;
+    if (net_stream_is_held(c->stream))
+        (void)net_stream_prefetch(c->stream);
+    bool has_disconnect = broker_overtake_next_disconnect(c, &bytes, &packet);
+    buf_deinit(&bytes);
+    return has_disconnect;
+}
+
+static void end_or_await_input(struct broker_conn *c)
+{
+    if (!c->stream || !has_finished_sending(c)) {
+        broker_takeover_end(c);
+    } else if (!c->client.is_taken_over) {
+        usec_t at = broker_loop_now(c->loop) + INPUT_USEC_MAX;
+        c->client.is_taken_over = true;
+        c->ends_at = c->ends_at != 0 ? usec_min(c->ends_at, at) : at;
+        net_timer_set_by(c->loop->net, &c->timer, c->ends_at);
+    }
+}
+
+void broker_takeover_begin(struct broker_conn *c)
+{
+    /* Packets that have arrived before the new connection may wait for the next turn, or for the tick. */
+    if (broker_input_is_put_off(c) ||
+        (c->is_open && c->stream && net_stream_has_unread(c->stream) &&
+         net_pace_defer_to_tick(c->loop->net, &c->loop->tick)))
+        buf_put(&c->loop->taken_over, &c->conn_id, sizeof c->conn_id);
+    else
+        end_or_await_input(c);
+}
+
+void broker_takeover_on_tick(void *arg)
+{
+    struct broker_loop *l = arg;
+    for (size_t at = 0; at < l->taken_over.n; at += sizeof(uint64_t)) {
+        uint64_t conn_id;
+        memcpy(&conn_id, l->taken_over.p + at, sizeof conn_id);
+        struct broker_conn *c = broker_conn_find(l, conn_id);
+        if (c && c->is_open)
+            end_or_await_input(c);
+    }
+    buf_deinit(&l->taken_over);
+}

@@ -1,0 +1,15 @@
+/* Sends the stored message of a topic once more, with QoS 0, to subscribers that have got an older one behind it.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+
+/* only: NULL for all clean sessions of the loop. */
+void broker_correction_send_to_clean(struct broker_loop *l, struct broker_tenant *tenant,
+                                     const struct broker_conn *only,
+                                     const struct codec_msg *stored);
+
+/* filters: the present subscriptions of the persistent session, as in struct stores_session_info. */
+void broker_correction_send_to_session(struct broker_conn *c, struct str filters,
+                                       const struct codec_msg *stored);

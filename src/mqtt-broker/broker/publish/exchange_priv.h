@@ -1,0 +1,22 @@
+/* Keeps the record of a persistent session about its publishes of QoS 2.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/publish/publishing_priv.h"
+
+/* Stores the packet identifier of a queued message. Adds BROKER_NEED_EXCHANGE. */
+void broker_exchange_begin(struct broker_waiting *w, uint16_t packet_id);
+
+/* The publish has ended. Calls `acknowledge`, now or when its PUBREC may be sent. */
+void broker_exchange_end(struct broker_waiting *w, void (*acknowledge)(struct broker_waiting *w));
+
+/* The PUBREL has come. */
+void broker_exchange_release(struct broker_conn *c, uint16_t packet_id);
+
+/* Tells the inbox about all routed messages without a PUBREL. Call it before the detach. */
+void broker_exchange_flush(struct broker_conn *c);
+
+void broker_exchange_conn_deinit(struct broker_conn *c);
+void broker_exchange_init(struct broker_loop *l);
+void broker_exchange_deinit(struct broker_loop *l);

@@ -1,0 +1,108 @@
+"""A device that leaves in a hurry loses nothing, and what it repeats has no second effect.
+SPDX-License-Identifier: Apache-2.0"""
+import struct
+
+from api import wait_detached
+from clients import PERSISTENT, connected, publish_acked, subscribed
+from connectors import queue_node
+from mqtt import DISCONNECT, PUBLISH, PUBREC, SUBSCRIBE, Closed, props, text
+from pictures import last_will, stored
+from releases import wait_switched
+
+MAXIMUM_PACKET_SIZE = 0x27
+
+
+def in_one_segment(c, steps):
+    """Sends all packets of these steps at once."""
+    packets = []
+    write, c.raw = c.raw, packets.append
+    steps()
+    c.raw = write
+    write(b"".join(packets))
+
+
+def test_packets_before_a_disconnect_come_before_the_next_connection(w):
+    """The reading waits unread behind a SUBSCRIBE, while the sensor is already back."""
+    n = queue_node(w, data=True)
+    home = subscribed(n, "sensor/#", 1)
+    for visit in range(20):
+        sensor = connected(n, "sensor", will=last_will("sensor/dead"))
+
+        def hurry():
+            sensor.publish("status", "online", retain=True)
+            sensor.send(SUBSCRIBE, 2, struct.pack(">H", 1) + props(()) + text("settings/%d" % visit) + b"\0")
+            sensor.publish("sensor/reading", str(visit))
+            sensor.send(DISCONNECT, 0, b"")
+        in_one_segment(sensor, hurry)
+        sensor.drop()
+
+    assert [home.message() for _ in range(20)] == [("sensor/reading", str(visit)) for visit in range(20)]
+    home.nothing()
+
+
+def test_persistent_session_keeps_the_qos_0_that_its_connection_has_not_sent(w):
+    """A resumed session holds messages back for a moment, until its client has subscribed again."""
+    n = queue_node(w)
+    backend = connected(n)
+    subscribed(n, "settings/#", 1, "device", **PERSISTENT).disconnect(wait=True)
+    device = connected(n, "device", **PERSISTENT)
+    for i in range(30):
+        backend.publish("settings/%d" % i, "on")
+    publish_acked(backend, "settings/last", "on")
+
+    device.send(DISCONNECT, 0, b"")
+    got = set(topics_until_closed(device))
+    wait_detached(n.api, "device")
+    device = connected(n, "device", **PERSISTENT)
+    while len(got) < 31:
+        got.add(device.message()[0])
+
+
+def topics_until_closed(c):
+    try:
+        while True:
+            packet = c.recv()
+            if packet.kind == PUBLISH:
+                yield packet.topic
+    except Closed:
+        return
+
+
+def test_repeated_publish_of_qos_2_does_not_roll_the_retained_message_back(w):
+    n = queue_node(w, data=True)
+    wait_switched([n], [n.api])
+    display = subscribed(n, "heating", 2)
+    panel = connected(n, "panel", **PERSISTENT)
+    panel.publish("heating", "18", 2, retain=True, pid=7, wait=False)
+    assert display.message() == ("heating", "18")
+    panel.drop()
+    assert connected(n).publish("heating", "22", 2, retain=True) == 0
+
+    panel = connected(n, "panel", **PERSISTENT)
+    panel.publish("heating", "18", 2, retain=True, dup=True, pid=7, wait=False)
+    assert panel.expect(PUBREC).reason == 0
+    assert stored(n, "heating", 1) == {"heating": "22"}
+    assert display.message() == ("heating", "22")
+    display.nothing()
+
+
+def test_skipped_message_does_not_return_with_the_next_connection(w):
+    """The second message is too large for the first connection only, and the first one stays unacknowledged."""
+    n = queue_node(w)
+    small = dict(clean=False, p=PERSISTENT["p"] + [(MAXIMUM_PACKET_SIZE, 100)])
+    device, backend = subscribed(n, "commands", 1, "device", **small), connected(n)
+    for payload in "1", "2" * 100, "3":
+        publish_acked(backend, "commands", payload)
+    assert [device.recv().payload for _ in range(2)] == [b"1", b"3"]
+    device.disconnect(wait=True)
+
+    device = connected(n, "device", **PERSISTENT)
+    assert [device.message()[1] for _ in range(2)] == ["1", "3"]
+
+
+def test_ordered_group_keeps_the_order_between_qos_1_and_2(w):
+    n = queue_node(w)
+    worker, publisher = subscribed(n, "$share/$ordered:g/jobs", 2, "worker", **PERSISTENT), connected(n)
+    for i in range(20):
+        publisher.publish("jobs", str(i), 2 - i % 2, wait=False)
+    assert [worker.message()[1] for _ in range(20)] == [str(i) for i in range(20)]
