@@ -18,24 +18,11 @@ void *model_grow(struct model *m, void *items, size_t *cap, size_t count)
     return count > 0 ? memcpy(larger, items, count * sizeof(void *)) : larger;
 }
 
-/* Such a CONNECT can end a later session of its client, which then breaks any rule. */
-static bool is_after_abandoned_connect(const struct focus *focus, usec_t at)
-{
-    if (focus->group)
-        array_each (sub, focus->group->members)
-            if (sub->connection->client->abandoned_at <= at)
-                return true;
-    return (focus->client && !focus->has_stayed && focus->client->abandoned_at <= at) ||
-           (focus->topic && focus->topic->abandoned_at <= at);
-}
-
 void model_report(struct model *m, usec_t at, const char *kind, const char *format, ...)
 {
     struct check_result *r = m->result;
     size_t i = 0;
 
-    if (is_after_abandoned_connect(&m->focus, at) && !strstr(kind, "closed after a hang"))
-        kind = "after an abandoned CONNECT";
     while (i < r->finding_count && strcmp(r->finding[i].kind, kind) != 0)
         i++;
     if (i == CHECK_FINDINGS_MAX)
@@ -96,7 +83,6 @@ void check_history(struct history *h, struct check_result *out)
     struct model m = {.history = h, .result = out, .recovery_usec = MODEL_RECOVERY_USEC};
     *out = (struct check_result){0};
     model_read(&m);
-    abandoned_derive(&m);
     sessions_derive(&m);
     messages_derive(&m);
 

@@ -38,74 +38,11 @@ static const char *circumstances(const struct model *m, const char *rule, struct
     return out;
 }
 
-/* Tells whether its connection has sent another retained message on its topic while this one was open. */
-static bool has_twin(const struct message *msg)
-{
-    array_each (other, msg->topic->messages)
-        if (other != msg && other->connection == msg->connection && other->line->retain &&
-            !is_will(other) && spans_meet(other->effect, msg->effect))
-            return true;
-    return false;
-}
-
-/* What the connection may have been busy with when another node failed. */
-static const char *open_retained_kind(const struct model *m, const struct connection *c)
-{
-    array_each (msg, m->messages) {
-        if (msg->connection != c || is_will(msg) || !msg->line->retain ||
-            msg->answered_at < c->ended_at ||
-            msg->line->at + ANSWER_USEC_MAX_IN_FAILURE < c->ended_at)
-            continue;
-        if (msg->line->qos == 0)
-            return "disconnected: retained QoS 0, another node fails";
-        if (has_rival(msg, msg->effect))
-            return "disconnected: two writers, another node fails";
-        if (has_twin(msg))
-            return "disconnected: two of one connection, another node fails";
-    }
-    return NULL;
-}
-
-/* Tells whether a contended retained message of the connection has waited for seconds at its end. */
-static bool is_held_up_by_rivals(const struct model *m, const struct connection *c)
-{
-    array_each (msg, m->messages)
-        if (msg->connection == c && msg->line->retain && msg->answered_at >= c->ended_at &&
-            msg->line->at + ANSWER_USEC_MAX < c->ended_at && has_rival(msg, msg->effect))
-            return true;
-    return false;
-}
-
-static bool follows_abandoned_connect(const struct model *m, const struct connection *c)
-{
-    for (const struct connection *early = c->previous;
-         early && usec_add(early->ended_at, RETURN_USEC) > c->ended_at; early = early->previous)
-        if (early->accepted_at == USEC_NEVER &&
-            is_concerned(m, early->connect->node, life_of(early)))
-            return true;
-    return false;
-}
-
-/* It has given up a CONNECT that may still wait at a node for its turn. */
-static bool has_throttled_rival(const struct connection *c)
-{
-    for (const struct connection *early = c->previous;
-         early && early->connect->at + MODEL_THROTTLE_USEC_MAX + MODEL_PROMPT_USEC > c->connect->at;
-         early = early->previous)
-        if (early->accepted_at == USEC_NEVER && may_be_throttled(c))
-            return true;
-    return may_be_throttled(c) && c->previous->accepted_at == USEC_NEVER;
-}
-
 /* CLIENTS, "When a node fails": a passing failure closes the connection, and is never a refusal or a reason
  * to stop. */
 static void check_reason(struct model *m, const struct connection *c)
 {
     const char *kind = c->session ? "disconnected: by an older connection" : "refused: for good";
-    if (c->session && follows_abandoned_connect(m, c))
-        kind = "after an abandoned CONNECT";
-    if (c->session && has_throttled_rival(c))
-        kind = "disconnected: by its throttled CONNECT";
     if (c->code == SESSION_TAKEN_OVER || (c->code != 0 && !c->session))
         model_report(m, c->ended_at, kind, "node %u ends connection %u of %s with code 0x%02X",
                      c->connect->node, c->connect->connection, c->client->name, c->code);
@@ -188,11 +125,8 @@ static void check_end(struct model *m, const struct connection *c)
     if (c->session && !is_persistent(c) && may_still_be_sick(m, c->connect->node, c->ended_at))
         return;
 
-    const char *special = open_retained_kind(m, c);
-    if (special && is_healthy(m, end))
-        special = is_held_up_by_rivals(m, c) ? "disconnected: two writers" : NULL;
-    if (!special && c->session && has_open_requests(c) && !is_healthy(m, end) &&
-        !only_fault(m, end))
+    const char *special = NULL;
+    if (c->session && has_open_requests(c) && !is_healthy(m, end) && !only_fault(m, end))
         special = "disconnected: publisher, another node fails again";
     if (c->session && !is_healthy(m, end) && is_single_reader(c->client))
         special = "disconnected: single reader, another node fails";
@@ -212,38 +146,11 @@ static void check_end(struct model *m, const struct connection *c)
     if (!c->session && c->previous && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX &&
         (is_healthy(m, end) || has_open_requests(c->previous)))
         special = "refused: behind its previous connection";
-    if (c->session && follows_abandoned_connect(m, c))
-        special = "after an abandoned CONNECT";
-    if (has_throttled_rival(c))
-        special = "disconnected: by its throttled CONNECT";
     model_report(m, c->ended_at,
                  special ? special
                          : circumstances(m, c->session ? "disconnected" : "refused", end, kind),
                  "node %u ends connection %u of %s with code 0x%02X", c->connect->node,
                  c->connect->connection, c->client->name, c->code);
-}
-
-/* The other writer may be a previous connection of the same client. */
-static bool follows_contended(const struct model *m, const struct connection *c,
-                              const struct history_line *sent)
-{
-    array_each (msg, m->messages) {
-        bool is_sent_here = msg->connection == c || msg->last_connection == c;
-        if (!is_sent_here || msg->line > sent || !msg->line->retain)
-            continue;
-        if ((msg->send_count > 1 && sent->at < c->accepted_at + ANSWER_USEC_MAX) ||
-            (msg->line->at + ANSWER_USEC_MAX > sent->at && has_rival(msg, msg->effect)))
-            return true;
-    }
-    return false;
-}
-
-static bool follows_repeated_exchanges(const struct connection *c, const struct history_line *sent)
-{
-    size_t count = 0;
-    array_each (r, c->requests)
-        count += r->line <= sent && r->line->dup && r->line->qos == 2;
-    return count > BUSY_PACKETS;
 }
 
 /* GUARANTEES, "Overload": a packet waits for those before it in its connection. So its time counts from
@@ -262,10 +169,6 @@ static void check_wait(struct model *m, const struct connection *c, const struct
         return;
 
     (void)circumstances(m, usec <= limit ? "slow" : "held up", wait, kind);
-    if (follows_contended(m, c, sent))
-        str_copy(kind, sizeof kind, STR("held up: two writers"));
-    else if (follows_repeated_exchanges(c, sent))
-        str_copy(kind, sizeof kind, STR("held up: repeated QoS 2"));
     model_report(m, wait.until, kind, "%s waits %.1f s for the answer to its packet of %.6f",
                  c->client->name, (double)usec / 1e6, (double)sent->at / 1e6);
 }
@@ -287,9 +190,6 @@ static void check_request(struct model *m, const struct connection *c, const str
 
     const char *refused =
         is_at_failure ? "refused: for good" : circumstances(m, "refused", wait, kind);
-    if (r->line->kind == HISTORY_SUBSCRIBE &&
-        intervened_at(m, c->client, HISTORY_UNSUB, wait) != USEC_NEVER)
-        refused = "refused: SUBSCRIBE, as the operator unsubscribes it";
     model_report(m, r->answered_at, refused, "%s gets code 0x%02X for %s", c->client->name, r->code,
                  r->line->topic);
 }

@@ -188,9 +188,7 @@ static void check_due(struct model *m, const struct group *g, const struct messa
     }
 
     const char *kind = "missing: group";
-    if (is_last_word(msg))
-        kind = "missing: sent before DISCONNECT";
-    else if (has_hung_rejoiner(g, last->at))
+    if (has_hung_rejoiner(g, last->at))
         kind = "missing: group, a hung member joins again";
     else if (!is_queue(g) && has_only_members_away(m, g, msg))
         kind = "missing: group, clean members at a failed node";
@@ -318,21 +316,11 @@ static void check_lanes(struct model *m, const struct group *g)
                 late->line->qos == 0 || late->connection != early->connection ||
                 may_be_overtaken(m, d))
                 continue;
-            const char *kind =
-                early->line->qos > late->line->qos || d->line->qos > before->line->qos
-                    ? "order: group, QoS 1 passes QoS 2"
-                    : "order: group";
-            if (early->send_count > 1)
-                kind = "order: repeated publish";
-            if (d->line->dup && before->line->qos == 2)
-                kind = "order: group, QoS 2 passes a returned job";
+            const char *kind = early->send_count > 1 ? "order: repeated publish" : "order: group";
             if (is_too_large_for_a_member(g, early))
                 kind = "order: group, too large for a member";
 
             m->focus.message = early;
-
-            /* An abandoned CONNECT would have ended the connection of the member that is passed. */
-            m->focus.group = d->connection->accepted_at <= early->effect.from ? NULL : g;
             model_report(m, d->line->at, kind, "%s gets message %u of %s after %s got %u",
                          d->line->client, early->line->message, g->name, before->line->client,
                          late->line->message);
@@ -346,12 +334,12 @@ void check_groups(struct model *m)
         array_each (msg, m->messages) {
             if (!filter_matches(g->filter, msg->topic->name))
                 continue;
-            m->focus = (struct focus){.topic = msg->topic, .group = g, .message = msg};
+            m->focus = (struct focus){.topic = msg->topic, .message = msg};
             check_due(m, g, msg, &held_count);
             check_visitors(m, g, msg);
             check_repetitions(m, g, msg);
         }
-        m->focus = (struct focus){.group = g};
+        m->focus = (struct focus){0};
         if (g->is_ordered)
             check_lanes(m, g);
     }

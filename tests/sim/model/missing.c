@@ -146,41 +146,13 @@ static bool is_safe_with_qos0(const struct model *m, const struct message *msg,
     return is_healthy(m, way) && m->queue_limit == 0;
 }
 
-/* Tells whether the session has no connection then, and its last one has left packets without an answer. */
-static bool has_left_work(const struct session *s, usec_t at)
-{
-    const struct connection *c = s->first;
-    while (c->next && c->next->accepted_at <= at)
-        c = c->next;
-    return c->ended_at <= at && has_open_requests(c);
-}
-
-/* Tells whether it is a contended retained message, or closely follows one in its connection. */
-static bool waits_for_rivals(const struct model *m, const struct message *msg)
-{
-    array_each (early, m->messages)
-        if (early->connection == msg->connection && early->line <= msg->line &&
-            early->line->retain && early->line->at + MODEL_PROMPT_USEC > msg->line->at &&
-            has_rival(early, early->effect))
-            return true;
-    return false;
-}
-
 static void report_missing(struct model *m, const struct message *msg,
                            const struct subscription *sub, bool is_qos0, usec_t at)
 {
     const struct session *s = sub->connection->session;
     const char *kind = is_qos0 ? "missing: QoS 0" : "missing";
-    if (is_last_word(msg))
-        kind = "missing: sent before DISCONNECT";
-    else if (is_qos0 && has_left_work(s, msg->effect.from))
-        kind = "missing: QoS 0, after a busy connection";
-    else if (is_will(msg))
+    if (is_will(msg))
         kind = "missing: will";
-    else if (is_held_up(msg) || (msg->line->qos == 0 && waits_for_rivals(m, msg)))
-        kind = "missing: QoS 0, held up";
-    else if (sub->unsubscribed_at < usec_add(msg->effect.until, 100 * USEC_MSEC))
-        kind = "missing: just before UNSUBSCRIBE";
     model_report(m, at, kind, "%s never gets message %u on %s", s->client->name, msg->line->message,
                  msg->topic->name);
 }
@@ -204,6 +176,10 @@ static void check_due(struct model *m, const struct message *msg, const struct s
     if (may_be_purged(m, s->client, (struct span){msg->effect.from, deadline}))
         return;
 
+    /* The same table: "`Durability = 2` acknowledges from memory, and the message cannot be stored." */
+    if (m->durability == DURABILITY_OF_MEMORY && has_fault_named(m, "lost-replies", msg->effect))
+        return;
+
     /* LIMITS, "Configurable limits": QoS 0 always has a limit. The broker counts what exceeds it. */
     if (is_qos0 && (!is_safe_with_qos0(m, msg, s, deadline) ||
                     dropped_count(s->client, "queue_limit", /*is_qos0=*/true) > 0))
@@ -213,12 +189,9 @@ static void check_due(struct model *m, const struct message *msg, const struct s
     if (is_qos0 && dropped_count(s->client, "overtaken", /*is_qos0=*/true) > 0)
         return;
 
-    /* An abandoned CONNECT that had ended the session would also have ended this connection. */
-    m->focus.has_stayed =
-        connection_at(s->client, deadline) == sub->connection && is_persistent(sub->connection);
     m->focus.message = msg;
 
-    if (m->queue_limit != 0 && !is_last_word(msg)) {
+    if (m->queue_limit != 0) {
         tally->first_missing = tally->missing_count++ == 0 ? msg : tally->first_missing;
     } else if (drained == USEC_NEVER && msg->answered_at != USEC_NEVER) {
         /* GUARANTEES, "The rule": "A connected client sees no gap." */

@@ -68,7 +68,6 @@ struct session {
 struct client {
     const char *name;
     struct connection *first, *last;
-    usec_t abandoned_at; /* abandoned_derive */
     ARRAY(struct session) sessions;
     ARRAY(struct subscription) subscriptions;
     ARRAY(const struct history_line) drops;
@@ -106,7 +105,6 @@ struct group {
 
 struct topic {
     const char *name;
-    usec_t abandoned_at; /* abandoned_derive */
     ARRAY(struct message) messages;
 };
 
@@ -157,9 +155,7 @@ struct model {
     struct focus {
         const struct client *client;
         const struct topic *topic;
-        const struct group *group;
         const struct message *message;
-        bool has_stayed; /* the client was connected all the time */
     } focus;
 };
 
@@ -181,21 +177,6 @@ static inline bool spans_meet(struct span a, struct span b)
 static inline bool is_will(const struct message *msg)
 {
     return msg->line->kind == HISTORY_WILL;
-}
-
-/* Its publisher has said DISCONNECT without waiting for an answer. */
-static inline bool is_last_word(const struct message *msg)
-{
-    const struct connection *c = msg->last_connection;
-    return !is_will(msg) && msg->answered_at == USEC_NEVER && c->disconnect &&
-           c->ended_at <= msg->effect.until;
-}
-
-/* No answer shows how long a message of QoS 0 has waited, but its first delivery does. */
-static inline bool is_held_up(const struct message *msg)
-{
-    return msg->line->qos == 0 && msg->deliveries.count > 0 &&
-           msg->deliveries.at[0]->line->at > usec_add(msg->effect.until, MODEL_PROMPT_USEC);
 }
 
 /* ---- check.c ---- */
@@ -238,19 +219,11 @@ bool is_healthy(const struct model *m, struct span s);
  * leave no healthy majority. */
 bool is_concerned(const struct model *m, uint32_t node, struct span s);
 
-/* Notes when each client first vanishes, or gives up a Clean Start, while its CONNECT waits at a node that
- * fails or throttles it. That also concerns the topics of its wills, and those that it has written in that
- * connection. */
-void abandoned_derive(struct model *m);
-
 bool may_still_be_sick(const struct model *m, uint32_t node, usec_t at);
 
 /* The pause of the node at that time, if nothing but such pauses happens until the next quiet moment.
  * Otherwise NULL. */
 const struct fault *only_hang(const struct model *m, uint32_t node, usec_t at);
-
-/* Its CONNECT has waited unread at a node that hung, and its client closed it only when the node ran again. */
-bool was_closed_after_hang(const struct model *m, const struct connection *c);
 
 bool has_fault_named(const struct model *m, const char *name, struct span s);
 

@@ -43,16 +43,23 @@ static bool must_precede(const struct model *m, const struct message *early,
         return (late->line->retain || has_prompt_connack(late->connection)) &&
                early->line->delay == 0 && is_earlier(early->connection, late->connection);
 
+    /* LIMITS, "Links that fail": two connections have no order "If they began within half a second and the
+     * first had no CONNACK". */
+    const struct connection *first = early->connection, *second = late->connection;
+    if (first != second && !first->session &&
+        first->connect->at + MODEL_RIVAL_USEC > second->connect->at)
+        return false;
+
     return early->line < late->line && early->line->qos == late->line->qos &&
            (!may_be_late(m, early) || is_left_behind(m, early));
 }
 
-/* The first PUBLISH may have come before the subscription, or to a full queue. The client then gets only
- * the duplicate. */
+/* The first PUBLISH may have come before the subscription or to a full queue, or may have expired. The client
+ * then gets only the duplicate. */
 static bool may_be_duplicate(const struct model *m, const struct delivery *d)
 {
     const struct message *msg = d->message;
-    if (m->queue_limit != 0)
+    if (m->queue_limit != 0 || may_have_expired(msg, d->line->at))
         return msg->send_count > 1;
 
     array_each (sub, d->connection->client->subscriptions)
@@ -80,20 +87,13 @@ static void report(struct model *m, const struct delivery *d, const struct deliv
                        : early->send_count > 1                 ? "order: repeated publish"
                                                                : "order";
     if (is_will(early) && !early->connection->session)
-        kind = was_closed_after_hang(m, early->connection)
-                   ? "order: will after birth, closed after a hang"
-                   : "order: will without CONNACK after birth";
+        kind = "order: will without CONNACK after birth";
     else if (is_will(early) && early->line->qos == 0 && !is_healthy(m, early->effect))
         kind = "order: will of QoS 0 after birth, failure";
     else if (is_clean_at_failed_node(m, d))
         kind = "order: clean session at a node that was away";
-    else if (early->line->qos == 0 && early->connection == late->connection && m->node_count > 3 &&
-             has_fault_named(m, "lost-replies", early->effect))
-        kind = "order: QoS 0 at a node without an index";
     if (is_left_behind(m, early))
         kind = "order: late message";
-    if (d->line->dup && may_have_expired(early, before->line->at))
-        kind = "order: expired message returns";
     m->focus.message = early;
     model_report(m, d->line->at, kind, "%s gets message %u on %s after %u", d->line->client,
                  early->line->message, early->topic->name, late->line->message);
@@ -141,8 +141,6 @@ static void check_copy(struct model *m, const struct delivery *copy)
     array_each (late, early->topic->messages) {
         if (late->line <= early->line || !late->line->retain || !is_stored_before(early, late))
             continue;
-        if (early->connection == late->connection && !is_healthy(m, early->effect))
-            kind = "old retained message: two of one connection";
         array_each (d, late->deliveries)
             if (d->connection == copy->connection && d->line < copy->line &&
                 d->line->qos == copy->line->qos)

@@ -2,9 +2,6 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "sim/model/model.h"
 
-/* LIMITS, "The last retained message". */
-#define COMPARED_BYTES_MAX 4000
-
 /* One topic at one moment. */
 struct state {
     const struct topic *topic;
@@ -43,7 +40,8 @@ static bool precedes_in_client(const struct model *m, const struct message *a,
     const struct connection *early = a->connection, *late = b->connection;
 
     /* MQTT 5, section 4.3.2: a receiver cannot tell a repetition of QoS 1 from a new message. */
-    if (a->line->qos == 1 && a->last_connection->connect > b->last_connection->connect)
+    const struct connection *writer = b->line->qos == 2 ? b->connection : b->last_connection;
+    if (a->line->qos == 1 && a->last_connection->connect > writer->connect)
         return false;
     if (early == late)
         return !is_will(a) && (is_will(b) ? a->answered_at != USEC_NEVER && a->send_count == 1
@@ -94,29 +92,6 @@ static bool may_be_empty(const struct model *m, const struct state *s)
     return replacement_of(m, s, NULL) == NULL;
 }
 
-static bool has_other_writer(const struct state *s, const struct message *msg)
-{
-    array_each (other, s->topic->messages)
-        if (is_write(other, s->at) && other->connection->client != msg->connection->client)
-            return true;
-    return false;
-}
-
-/* A will waits for the messages of its connection. */
-static bool is_behind_held_up(const struct model *m, const struct message *will)
-{
-    array_each (msg, m->messages)
-        if (msg->connection == will->connection && msg->line->retain && is_held_up(msg))
-            return true;
-    return false;
-}
-
-/* A message that has reached a subscriber was read, so a DISCONNECT behind it explains nothing. */
-static bool may_be_unread(const struct message *msg)
-{
-    return is_last_word(msg) && msg->deliveries.count == 0;
-}
-
 /* NULL: the topic was never cleared. */
 static const struct message *last_clear(const struct state *s)
 {
@@ -127,49 +102,15 @@ static const struct message *last_clear(const struct state *s)
     return last;
 }
 
-/* The circumstances of a topic whose store has `stored`, while `newer` looks like the last message. */
-static void describe(const struct model *m, const struct state *s, const struct message *newer,
-                     const char *rule, char kind[CHECK_KIND_MAX])
-{
-    const struct message *old = s->stored ? s->stored : last_clear(s);
-    const char *what = "";
-    if (newer && may_be_unread(newer))
-        what = ": sent before DISCONNECT";
-    else if (old && old->line->qos == 2 && old->send_count > 1)
-        what = ": repeated QoS 2";
-    else if (old && was_closed_after_hang(m, old->connection) && !old->connection->session)
-        what = ": closed after a hang";
-    else if (old && !old->connection->session)
-        what = ": connection without CONNACK";
-    else if (newer && is_will(newer) && is_behind_held_up(m, newer))
-        what = ": QoS 0, held up by two writers";
-    else if (old && is_will(old))
-        what = ": will";
-    else if (old && newer && old->connection == newer->connection && !is_will(newer) &&
-             (has_other_writer(s, old) || !is_healthy(m, newer->effect)))
-        what = ": two of one connection";
-    else if (old && newer && old->connection->client == newer->connection->client &&
-             old->connection != newer->connection)
-        what = ": next connection passes";
-    else if (old && is_held_up(old) && has_other_writer(s, old))
-        what = ": QoS 0, held up by two writers";
-    else if (old ? has_other_writer(s, old) : newer && has_other_writer(s, newer))
-        what =
-            is_healthy(m, (old ? old : newer)->effect) ? ": two writers" : ": two writers, failure";
-    snprintf(kind, CHECK_KIND_MAX, "%s%s", rule, what);
-}
-
 static bool check_store(struct model *m, const struct state *s)
 {
     const struct message *newer = replacement_of(m, s, s->stored ? s->stored : last_clear(s));
-    char kind[CHECK_KIND_MAX];
     if (!newer || (!s->stored && may_be_empty(m, s)))
         return true;
 
-    describe(m, s, newer, "old retained message", kind);
     m->focus.message = s->stored ? s->stored : newer;
-    model_report(m, s->at, kind, "%s has message %u, although %u came later", s->topic->name,
-                 number_of(s->stored), newer->line->message);
+    model_report(m, s->at, "old retained message", "%s has message %u, although %u came later",
+                 s->topic->name, number_of(s->stored), newer->line->message);
     return false;
 }
 
@@ -202,10 +143,6 @@ static bool may_be_hidden(const struct model *m, const struct state *s, const st
         if (may_be_gone(m, msg, s->at) || may_be_too_large(msg, c->client) ||
             (sub->line->no_local && msg->connection->client == c->client))
             return true;
-
-        /* LIMITS, "The last retained message": "A persistent session got a payload of 4 KiB or more". */
-        if (is_persistent(c) && msg->line->size > COMPARED_BYTES_MAX)
-            return true;
     }
 
     struct span so_far = {0, s->at};
@@ -221,23 +158,14 @@ static bool may_be_half_cleared(const struct model *m, const struct state *s)
     return false;
 }
 
-/* With QoS 0, the client need not have read it there. */
-static bool went_to_earlier_connection(const struct message *msg, const struct connection *c)
-{
-    bool has_gone = msg->line->qos == 0 && c->is_present && msg->effect.from < c->accepted_at;
-    array_each (d, msg->deliveries)
-        if (d->connection->session == c->session)
-            has_gone = d->connection != c;
-    return has_gone;
-}
-
 #define LOST_PUSH "wrong picture: QoS 0, persistent session, failure"
 
 static bool may_be_lost_push(const struct model *m, const struct state *s,
                              const struct connection *c, const struct subscription *sub)
 {
-    return is_persistent(c) && (s->stored->line->qos == 0 || sub->line->qos == 0) &&
-           !is_healthy(m, s->stored->effect);
+    const struct message *last = s->stored ? s->stored : last_clear(s);
+    return is_persistent(c) && last && (last->line->qos == 0 || sub->line->qos == 0) &&
+           !is_healthy(m, last->effect);
 }
 
 #define LEFT_OPEN "wrong picture: QoS 2 that its publisher gives up"
@@ -248,28 +176,12 @@ static bool is_left_open(const struct message *msg)
            msg->last_connection->ended_at != USEC_NEVER;
 }
 
-static bool is_behind_long_backlog(const struct delivery *d)
-{
-    return d->message && d->line->qos > 0 && is_persistent(d->connection) &&
-           d->line->at > usec_add(d->message->effect.until, 2 * MODEL_PROMPT_USEC) &&
-           d->connection->accepted_at < d->message->effect.from;
-}
-
-static bool is_in_a_group(const struct client *client)
-{
-    array_each (sub, client->subscriptions)
-        if (sub->group)
-            return true;
-    return false;
-}
-
 /* GUARANTEES, "The picture of a connected application": "The last retained message that a subscriber gets on
  * a topic is the stored one". */
 static void check_picture(struct model *m, const struct state *s, const struct connection *c,
                           const struct subscription *sub)
 {
     const struct delivery *last = last_delivery(c, s);
-    char kind[CHECK_KIND_MAX];
     if (last ? last->message == s->stored : !s->stored)
         return;
     m->focus.message = s->stored;
@@ -293,21 +205,11 @@ static void check_picture(struct model *m, const struct state *s, const struct c
     if (is_plain || last->line->at < sub->certain.from || may_be_half_done(m, last->message))
         return;
 
-    describe(m, s, last->message, "wrong picture", kind);
-    if (!s->stored)
-        str_copy(kind, sizeof kind, STR("wrong picture: cleared topic"));
-    else if (!last->message && has_rival(s->stored, s->stored->effect))
-        str_copy(kind, sizeof kind, STR("wrong picture: another writer clears it"));
-    else if (last->line->dup && last->line->qos == 1)
-        str_copy(kind, sizeof kind, STR("wrong picture: duplicate of QoS 1"));
-    else if (may_be_lost_push(m, s, c, sub))
-        str_copy(kind, sizeof kind, STR(LOST_PUSH));
-    else if (went_to_earlier_connection(s->stored, c))
-        str_copy(kind, sizeof kind, STR("wrong picture: resumed session"));
-    else if (s->stored->line->qos == 0 && is_behind_long_backlog(last))
-        str_copy(kind, sizeof kind, STR("wrong picture: QoS 0 passes a long backlog"));
-    else if (is_in_a_group(c->client))
-        str_copy(kind, sizeof kind, STR("wrong picture: member of a group"));
+    const char *kind = "wrong picture";
+    if (may_be_lost_push(m, s, c, sub))
+        kind = LOST_PUSH;
+    else if (s->stored && is_left_open(s->stored))
+        kind = LEFT_OPEN;
     model_report(m, s->at, kind, "%s ends with message %u on %s, and the store with %u",
                  c->client->name, number_of(last->message), s->topic->name, number_of(s->stored));
 }

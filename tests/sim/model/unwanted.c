@@ -40,7 +40,7 @@ static bool may_explain(const struct model *m, const struct subscription *sub,
         return false;
 
     /* The retained messages for a SUBSCRIBE go on when another one replaces it. */
-    if (d->may_be_copy && d->line->retain && d->line->qos > 0)
+    if (d->may_be_copy && d->line->retain && sub->line->handling != 2)
         return msg->effect.from <= sub->unsubscribed_at;
 
     /* GUARANTEES, "Shared subscriptions": the backlog is "for all members, also for new ones". */
@@ -69,30 +69,6 @@ static bool is_behind_change(const struct delivery *d)
     return false;
 }
 
-static bool has_open_unsubscribe(const struct delivery *d)
-{
-    array_each (r, d->connection->requests)
-        if (r->line->kind == HISTORY_UNSUBSCRIBE && r->line->topic == d->group->name &&
-            span_has((struct span){r->line->at, r->answered_at}, d->line->at))
-            return true;
-    return false;
-}
-
-/* Tells whether the member has sent a SUBSCRIBE with another QoS before the previous one had its answer. */
-static bool has_crossed_subscribes(const struct delivery *d)
-{
-    const struct subscription *before = NULL;
-    array_each (sub, d->connection->client->subscriptions) {
-        if (sub->group != d->group || sub->line > d->line)
-            continue;
-        if (before && before->line->qos != sub->line->qos &&
-            before->request->answered_at > sub->line->at)
-            return true;
-        before = sub;
-    }
-    return false;
-}
-
 /* With overlapping subscriptions, each option may come from another one. */
 static void check_subscription(struct model *m, const struct delivery *d)
 {
@@ -113,37 +89,19 @@ static void check_subscription(struct model *m, const struct delivery *d)
     }
 
     /* MQTT-3.10.4-2 and MQTT-3.8.4-3 also hold for the copy that corrects a picture. */
-    bool is_right = has_sub && is_wanted && has_qos && has_flag && has_identifier;
-    bool is_correction = d->may_be_copy && d->line->qos == 0 &&
-                         d->line->at > d->message->effect.from + BUFFERED_USEC;
-    if (!is_right && d->may_be_copy && d->line->qos == 0 && is_behind_change(d))
-        REPORT(m, d, "after UNSUBSCRIBE: retained copy",
-               "for a subscription that it has ended or changed");
-    else if (!has_sub && d->may_be_copy && d->line->retain && is_behind_change(d))
-        REPORT(m, d, "after UNSUBSCRIBE: retained message", "for a subscription that it has ended");
-    else if (!has_sub && d->group && has_open_unsubscribe(d))
-        REPORT(m, d, "not subscribed: group, second UNSUBSCRIBE", "behind an UNSUBACK");
-    else if (!has_sub && is_behind_change(d) &&
-             has_fault_named(m, "salvage", (struct span){0, d->line->at}))
+    if (!has_sub && is_behind_change(d) &&
+        has_fault_named(m, "salvage", (struct span){0, d->line->at}))
         REPORT(m, d, "after UNSUBSCRIBE: salvaged routes", "for a subscription that it has ended");
-    else if (!has_sub && !d->group && is_held_up(d->message))
-        REPORT(m, d, "not subscribed: QoS 0, held up", "which was sent before its SUBSCRIBE");
     else if (!has_sub)
         REPORT(m, d,
                d->group && d->line->qos == 0 ? "not subscribed: group, QoS 0" : "not subscribed",
                "to which it has no subscription");
     else if (!is_wanted)
-        REPORT(m, d,
-               is_correction ? "wrong options: No Local, retained copy" : "wrong options: No Local",
-               "which it has sent itself (MQTT-3.8.3-3)");
-    else if (!has_qos && d->group && has_crossed_subscribes(d))
-        REPORT(m, d, "wrong options: QoS, two SUBSCRIBEs to a group", "with the QoS of the first");
+        REPORT(m, d, "wrong options: No Local", "which it has sent itself (MQTT-3.8.3-3)");
     else if (!has_qos)
         REPORT(m, d, "wrong options: QoS", "with another QoS (MQTT-3.8.4-8)");
     else if (!has_flag)
-        REPORT(m, d,
-               is_correction ? "wrong options: RETAIN, retained copy" : "wrong options: RETAIN",
-               "with the wrong RETAIN (MQTT 5, 3.3.1.3)");
+        REPORT(m, d, "wrong options: RETAIN", "with the wrong RETAIN (MQTT 5, 3.3.1.3)");
     else if (!has_identifier)
         REPORT(m, d, "wrong options: identifier", "with a wrong Subscription Identifier");
 }
@@ -173,14 +131,12 @@ static void check_expiry(struct model *m, const struct delivery *d)
         REPORT(m, d, "expired", "which has expired");
 }
 
-/* Only what the publisher has done can explain it. */
+/* The story is about the publisher. */
 static void report_late(struct model *m, const struct delivery *d)
 {
     struct focus before = m->focus;
     const struct client *publisher = d->message->connection->client;
-    m->focus = (struct focus){.client = publisher,
-                              .message = d->message,
-                              .has_stayed = publisher->abandoned_at > d->message->line->at};
+    m->focus = (struct focus){.client = publisher, .message = d->message};
     REPORT(m, d, "late message", "which its publisher has left at a node that hung");
     m->focus = before;
 }
@@ -217,18 +173,22 @@ static bool is_exactly_once(const struct delivery *d, const struct delivery *fir
            d->connection->session == first->connection->session;
 }
 
-/* Tells whether the queues of persistent sessions are known to have had the message before this delivery. A
- * will has no acknowledgement, so another queue must tell. */
-static bool is_queued_before(const struct delivery *copy)
+static const struct delivery *first_delivery_to(const struct message *msg,
+                                                const struct client *client)
 {
-    array_each (d, copy->message->deliveries)
-        if (is_will(copy->message) && d->line < copy->line && d->line->qos > 0 &&
-            !d->line->retain && is_persistent(d->connection))
-            return true;
+    array_each (d, msg->deliveries)
+        if (d->connection->client == client)
+            return d;
+    return NULL;
+}
 
-    /* The node looks into the queue a second after the PUBLISH. */
-    return copy->message->answered_at <
-           usec_min(copy->line->at, copy->message->line->at + USEC_SEC);
+/* LIMITS, "The last retained message": the node repeats the stored message if an older one may have followed
+ * it. The session has got it before, or its connection began while the message was on its way. */
+static bool may_need_copy(const struct delivery *copy)
+{
+    const struct connection *c = copy->connection;
+    return copy != first_delivery_to(copy->message, c->client) ||
+           spans_meet(copy->message->effect, (struct span){c->connect->at, c->accepted_at});
 }
 
 static void check_repetition(struct model *m, const struct delivery *d,
@@ -244,14 +204,10 @@ static void check_repetition(struct model *m, const struct delivery *d,
         return;
 
     if (first->may_be_copy) {
-        /* LIMITS, "The last retained message": the node repeats the stored message when "the backlog is
-         * read", and not if "a persistent session will repeat it". */
         if (is_same_connection && !first->line->retain && msg->send_count == 1 &&
-            d->line->qos > 0 && is_persistent(d->connection) && first->line->qos == 0)
-            REPORT(m, d,
-                   is_queued_before(first) ? "twice: copy before the original"
-                                           : "twice: copy of a message on its way",
-                   "after a copy of it with QoS 0");
+            d->line->qos > 0 && is_persistent(d->connection) && first->line->qos == 0 &&
+            !may_need_copy(first))
+            REPORT(m, d, "twice: copy before the original", "after a copy of it with QoS 0");
     } else if (is_exactly_once(d, first) && !may_be_interrupted(m, first, d->line->at)) {
         REPORT(m, d, msg->send_count > 1 ? "twice: QoS 2, repeated publish" : "twice: QoS 2",
                "a second time");
