@@ -29,6 +29,9 @@ static void on_beat(void *arg, enum outcome outcome, bool is_active)
     } else if (outcome == OUTCOME_OK && is_active) {
         m->turn.is_active = true;
         m->turn.confirmed_at = broker_loop_now(m->conn->loop);
+    } else if (outcome == OUTCOME_OK && !m->turn.is_notified) {
+        /* It has subscribed again with QoS 0. The next reader waits until this one has finished its jobs. */
+        m->turn.is_active = false;
     }
 }
 
