@@ -100,7 +100,11 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
         broker_takeover_begin(c);
         break;
     case DIRECTORY_DISCONNECT_KILL:
-        broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
+        /* A refusal would tell the client that it has left no will, but the attach may have stored it. */
+        if (c->state == BROKER_CONN_ATTACHING)
+            broker_conn_kick(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+        else
+            broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
         break;
     case DIRECTORY_DISCONNECT_REPLACED:
     case DIRECTORY_DISCONNECT_GONE:
