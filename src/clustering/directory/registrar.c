@@ -234,11 +234,13 @@ static bool is_overtaken(const struct entry *e, const struct directory_message *
             (e->waiting != NULL && !e->is_waiting_closed && is_later(e->waiting, &m->owner)));
 }
 
+/* A CONNECT that has waited at a hanging node must not supersede a later one that is being repeated. */
 static void note_arrival(struct directory_loop *d, struct entry *e,
                          const struct directory_message *m)
 {
+    usec_t at = m->token != 0 ? m->token : net_loop_now(d->net);
     if (!(m->value & DIRECTORY_IS_CLOSED))
-        e->takeover_at = m->token != 0 ? m->token : net_loop_now(d->net);
+        e->takeover_at = usec_until(usec_until(PROMPT_USEC, m->waited), at);
 }
 
 /* The client has no known owner. */
