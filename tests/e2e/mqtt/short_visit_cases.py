@@ -2,7 +2,7 @@
 SPDX-License-Identifier: Apache-2.0"""
 import struct
 
-from api import wait_detached
+from api import admin_request, wait_detached
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from connectors import queue_node
 from mqtt import DISCONNECT, PUBLISH, PUBREC, SUBSCRIBE, Closed, props, text
@@ -38,6 +38,23 @@ def test_packets_before_a_disconnect_come_before_the_next_connection(w):
 
     assert [home.message() for _ in range(20)] == [("sensor/reading", str(visit)) for visit in range(20)]
     home.nothing()
+
+
+def test_unread_disconnect_discards_the_will_when_the_broker_ends_the_connection(w):
+    n = queue_node(w, config="tenants : { default : { MsgPubPerSec = 1; }; };\n")
+    home, readings = subscribed(n, "dead", 1), subscribed(n, "reading", 0)
+    sensor = connected(n, "sensor", will=last_will("dead"))
+
+    def hurry():
+        for i in range(1000):
+            sensor.publish("reading", str(i))
+        sensor.send(DISCONNECT, 0, b"")
+    in_one_segment(sensor, hurry)
+    readings.message()
+    assert admin_request(n, "DELETE", "/kill", tenant_id="default", client_id="sensor", client_type="test")[0] == 200
+
+    publish_acked(connected(n, "sensor"), "dead", "no will came before")
+    assert home.message()[1] == "no will came before"
 
 
 def test_persistent_session_keeps_the_qos_0_that_its_connection_has_not_sent(w):

@@ -23,6 +23,7 @@
 #include "broker/admit/will_rights_priv.h"
 #include "broker/client/intake_priv.h"
 #include "broker/client/login_priv.h"
+#include "broker/client/overtake_priv.h"
 #include "broker/client/settings_update_priv.h"
 #include "broker/core/roster_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
@@ -148,6 +149,11 @@ void broker_connect_end(struct broker_conn *c, const struct session_end *end)
     c->client.end_cause = (uint8_t)end->cause;
     c->client.will = (uint8_t)end->will;
     c->client.is_will_delayed = end->will_delay_sec > 0;
+
+    /* A dashboard has said DISCONNECT behind packets that wait. It reads nothing any more, so its queue overflows. */
+    bool is_will_due = end->will == SESSION_WILL_DUE || end->will == SESSION_WILL_WAIT;
+    if (is_will_due && !end->is_by_client && broker_overtake_withdraws_will(c))
+        c->client.will = SESSION_WILL_NONE;
 
     if (c->state == BROKER_CONN_ATTACHING) {
         stores_attach_abandon(c->loop->stores, c->tenant->name.view, session_client_id(c->session),

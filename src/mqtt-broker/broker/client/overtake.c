@@ -12,12 +12,19 @@
 #define FIXED_HEADER_MAX 5
 #define PACKET_BYTES_MAX ((size_t)64 << 10) /* a longer packet waits for its turn */
 
+/* A session that has just ended takes no packets, but its input is still searched. */
+static size_t packet_len_max(const struct broker_conn *c)
+{
+    bool has_ended = session_state_get(c->session) == SESSION_ST_ENDED;
+    return has_ended ? CODEC_MQTT_PACKET_MAX : session_packet_len_max(c->session);
+}
+
 /* Sets the type and the length of the packet at this offset. */
 static bool peek_header(const struct broker_conn *c, size_t offset, struct codec_mqtt_packet *out)
 {
     uint8_t bytes[FIXED_HEADER_MAX];
     size_t n = net_stream_peek(c->stream, offset, bytes, sizeof bytes);
-    int r = codec_mqtt_frame(str_view(bytes, n), session_packet_len_max(c->session), out);
+    int r = codec_mqtt_frame(str_view(bytes, n), packet_len_max(c), out);
     return (r == 0 || r == CODEC_MQTT_E_MORE) && out->len > 0;
 }
 
@@ -30,7 +37,7 @@ static bool peek_packet(const struct broker_conn *c, size_t offset, struct buf *
 
     uint8_t *copy = buf_reserve(bytes, packet->len);
     size_t n = net_stream_peek(c->stream, offset, copy, packet->len);
-    return codec_mqtt_frame(str_view(copy, n), session_packet_len_max(c->session), packet) == 0;
+    return codec_mqtt_frame(str_view(copy, n), packet_len_max(c), packet) == 0;
 }
 
 bool broker_overtake_next_answer(struct broker_conn *c, struct buf *bytes,
@@ -59,6 +66,19 @@ bool broker_overtake_next_disconnect(struct broker_conn *c, struct buf *bytes,
         if (out->type == CODEC_MQTT_DISCONNECT)
             return peek_packet(c, offset, bytes, out);
     return false;
+}
+
+bool broker_overtake_withdraws_will(struct broker_conn *c)
+{
+    struct buf bytes = {0};
+    struct codec_mqtt_packet packet;
+    if (!c->stream || !(c->is_waiting || c->is_slowed))
+        return false;
+
+    bool is_normal = broker_overtake_next_disconnect(c, &bytes, &packet) &&
+                     (packet.body.n == 0 || packet.body.p[0] == CODEC_MQTT_RC_NORMAL_DISCONNECTION);
+    buf_deinit(&bytes);
+    return is_normal;
 }
 
 bool broker_overtake_next_request(struct broker_conn *c, struct buf *bytes,

@@ -36,3 +36,6 @@ static inline void broker_overtake_advance(struct broker_conn *c, size_t used)
     c->client.ahead_bytes -= (uint32_t)usec_min(used, c->client.ahead_bytes);
     c->client.requested_bytes -= (uint32_t)usec_min(used, c->client.requested_bytes);
 }
+
+/* Tells whether the unread input has a DISCONNECT that discards the will. */
+bool broker_overtake_withdraws_will(struct broker_conn *c);
