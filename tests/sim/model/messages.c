@@ -48,6 +48,10 @@ bool is_left_behind(const struct model *m, const struct message *msg)
 /* GUARANTEES, "The rule": "A restore can repeat or lose a QoS 2 message whose exchange it interrupts." */
 bool may_be_interrupted(const struct model *m, const struct delivery *d, usec_t until)
 {
+    /* LIMITS, "Backups": "A publisher that repeats a QoS 2 message from before the restore creates a duplicate." */
+    if (d->message->send_count > 1 && has_fault_named(m, "restore", d->message->effect))
+        return true;
+
     usec_t done_at = usec_add(d->acknowledged_at, MODEL_PROMPT_USEC);
     return done_at > d->connection->ended_at &&
            has_fault_named(m, "restore", (struct span){d->line->at, until});
@@ -66,7 +70,7 @@ bool has_rival(const struct message *msg, struct span s)
 static bool has_reached_node(const struct message *msg, usec_t settled)
 {
     const struct connection *c = msg->last_connection;
-    if (!c->session || c->has_stalled || msg->send_count > 1)
+    if (!c->session || c->has_stalled || msg->send_count > 1 || may_be_cut_short(c))
         return false;
     return c->ended_at > settled || (c->disconnect && c->ending == ENDING_CLOSED);
 }

@@ -55,6 +55,7 @@ struct connection {
     const struct history_line *disconnect, *alive;
     struct message *will;
     bool is_present, has_stalled;
+    uint32_t last_packet_count; /* without an answer, and of QoS 0 from its last moment */
     ARRAY(struct request) requests;
     ARRAY(struct delivery) deliveries;
 };
@@ -282,6 +283,10 @@ static inline bool has_rival_before(const struct connection *c)
  * often than every 3 s, waits up to 5 s at each CONNECT." */
 #define MODEL_THROTTLE_USEC_MAX (5 * USEC_SEC)
 bool may_be_throttled(const struct connection *c);
+
+/* LIMITS, "Links that fail": the next connection "waits for up to 5 seconds while the node reads the last
+ * packets of an earlier one". Tells whether c has left so many without an answer. */
+bool may_be_cut_short(const struct connection *c);
 
 /* GUARANTEES, "Overload": a packet waits for those before it in its connection. Returns when it is the turn
  * of one that was sent at this time, or when the connection has ended without the answers. */

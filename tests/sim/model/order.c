@@ -54,12 +54,12 @@ static bool must_precede(const struct model *m, const struct message *early,
            (!may_be_late(m, early) || is_left_behind(m, early));
 }
 
-/* The first PUBLISH may have come before the subscription or to a full queue, or may have expired. The client
- * then gets only the duplicate. */
+/* The first PUBLISH may have come before the subscription or to a full queue, or may have expired. With QoS 0, it
+ * may have been lost with a connection. The client then gets only the duplicate. */
 static bool may_be_duplicate(const struct model *m, const struct delivery *d)
 {
     const struct message *msg = d->message;
-    if (m->queue_limit != 0 || may_have_expired(msg, d->line->at))
+    if (m->queue_limit != 0 || may_have_expired(msg, d->line->at) || d->line->qos == 0)
         return msg->send_count > 1;
 
     array_each (sub, d->connection->client->subscriptions)

@@ -5,6 +5,10 @@
 /* The nodes count a session's time in whole seconds, and each has its own idea of when it began. */
 #define EXPIRY_SLACK_USEC (2 * USEC_SEC)
 
+/* With tiny tables, each of these packets takes several syncs. */
+#define LONG_BACKLOG_COUNT 50
+#define LAST_PACKETS_USEC (5 * USEC_SEC)
+
 #define THROTTLE_COUNT 20
 #define THROTTLE_INTERVAL_USEC (3 * USEC_SEC)
 
@@ -20,6 +24,11 @@ bool may_be_throttled(const struct connection *c)
     return false;
 }
 
+bool may_be_cut_short(const struct connection *c)
+{
+    return c->next && c->last_packet_count > LONG_BACKLOG_COUNT;
+}
+
 usec_t turn_at(const struct connection *c, usec_t sent_at)
 {
     size_t count = 0; /* of the requests before it */
@@ -32,7 +41,10 @@ usec_t turn_at(const struct connection *c, usec_t sent_at)
     }
 
     usec_t at = count > 0 ? c->requests.at[count - 1]->all_answered_at : c->accepted_at;
-    if (at == USEC_NEVER)
+    bool is_last = at == USEC_NEVER || sent_at + MODEL_PROMPT_USEC > c->ended_at;
+    if (is_last && c->session && may_be_cut_short(c))
+        at = usec_add(usec_max(c->ended_at, c->next->connect->at), LAST_PACKETS_USEC);
+    else if (at == USEC_NEVER)
         at =
             usec_add(c->ended_at, !c->session && may_be_throttled(c) ? MODEL_THROTTLE_USEC_MAX : 0);
     return usec_max(sent_at, at);
@@ -249,17 +261,23 @@ static void subscription_derive(const struct model *m, struct subscription *sub)
     sub->certain.until = usec_min(sub->certain.until, sub->changed_at);
 }
 
-static void turns_derive(const struct connection *c)
+static void turns_derive(struct connection *c)
 {
     usec_t at = 0;
-    array_each (r, c->requests)
+    array_each (r, c->requests) {
         at = r->all_answered_at = usec_max(at, r->answered_at);
+        c->last_packet_count += at == USEC_NEVER;
+    }
 }
 
 void sessions_derive(struct model *m)
 {
     array_each (c, m->connections)
         turns_derive(c);
+    array_each (msg, m->messages)
+        if (msg->line->qos == 0 && msg->line->at + MODEL_PROMPT_USEC > msg->connection->ended_at)
+            msg->connection->last_packet_count++;
+
     array_each (client, m->clients) {
         m->focus = (struct focus){.client = client};
         sessions_of_client(m, client);

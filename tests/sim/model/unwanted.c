@@ -183,12 +183,15 @@ static const struct delivery *first_delivery_to(const struct message *msg,
 }
 
 /* LIMITS, "The last retained message": the node repeats the stored message if an older one may have followed
- * it. The session has got it before, or its connection began while the message was on its way. */
+ * it. The session has got it before, or a connection of it began while the message was on its way. */
 static bool may_need_copy(const struct delivery *copy)
 {
-    const struct connection *c = copy->connection;
-    return copy != first_delivery_to(copy->message, c->client) ||
-           spans_meet(copy->message->effect, (struct span){c->connect->at, c->accepted_at});
+    const struct client *client = copy->connection->client;
+    for (const struct connection *c = client->first; c; c = c->next)
+        if (spans_meet(copy->message->effect,
+                       (struct span){c->connect->at, usec_min(c->accepted_at, c->ended_at)}))
+            return true;
+    return copy != first_delivery_to(copy->message, client);
 }
 
 static void check_repetition(struct model *m, const struct delivery *d,
@@ -207,7 +210,11 @@ static void check_repetition(struct model *m, const struct delivery *d,
         if (is_same_connection && !first->line->retain && msg->send_count == 1 &&
             d->line->qos > 0 && is_persistent(d->connection) && first->line->qos == 0 &&
             !may_need_copy(first))
-            REPORT(m, d, "twice: copy before the original", "after a copy of it with QoS 0");
+            REPORT(m, d,
+                   msg->answered_at > first->line->at && !is_will(msg)
+                       ? "twice: copy of a message on its way"
+                       : "twice: copy before the original",
+                   "after a copy of it with QoS 0");
     } else if (is_exactly_once(d, first) && !may_be_interrupted(m, first, d->line->at)) {
         REPORT(m, d, msg->send_count > 1 ? "twice: QoS 2, repeated publish" : "twice: QoS 2",
                "a second time");
