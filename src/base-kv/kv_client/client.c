@@ -392,6 +392,18 @@ static bool is_at_former_leader(const struct kv_client_batch *b, const struct kv
            !kv_client_route_is_leader(b->client, r, &b->peer, b->sent.sequence.term);
 }
 
+/* A leader whose disk hangs never answers. These calls cannot be repeated, and all that their
+ * callers do next would wait until the deadline. So the next tick ends them. */
+static void expire_expendable_calls(const struct kv_client *c, struct kv_client_batch *b)
+{
+    for (uint32_t i = 0; i < b->sent.count; i++) {
+        if (!b->call[i].is_expendable)
+            continue;
+        b->deadline = b->call[i].deadline = kv_client_now(c);
+        b->call[i].grace = 0;
+    }
+}
+
 /* Repeats the repeatable calls that went to a former leader, without waiting for its answer. */
 static void supersede_batches(struct kv_client *c, struct kv_client_route *r)
 {
@@ -401,6 +413,7 @@ static void supersede_batches(struct kv_client *c, struct kv_client_route *r)
             continue;
         b->is_superseded = true;
         requeue_calls(c, b, true);
+        expire_expendable_calls(c, b);
     }
     resume_after_failure(c, r->info.tag, 0);
 }

@@ -123,6 +123,26 @@ START_TEST(expendable_command_runs_at_most_once_and_in_order)
 }
 END_TEST
 
+START_TEST(expendable_command_does_not_wait_for_a_former_leader_that_hangs)
+{
+    struct replicas s;
+    struct answers log = {0};
+    struct kv_proposal p = {
+        .key = STR("k"), .command = STR("1"), .deadline = UINT64_MAX, .is_expendable = true};
+    replicas_init(&s);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
+    kv_client_propose_repeatable(s.client, &p, on_reply, &log);
+    net_loop_turn(s.net, 0);
+
+    (void)replicas_report_leader(&s, &node_b, 2, false);
+    while (kv_client_route_find(s.client, p.key)->resend_at != 0)
+        net_loop_turn(s.net, 5 * USEC_MSEC);
+    ck_assert_str_eq(log.text, "?");
+    answer_all(&s);
+    replicas_deinit(&s);
+}
+END_TEST
+
 /* A planned handover under load: the news of the next leader overtakes the answer. */
 START_TEST(command_is_not_repeated_while_the_former_leader_may_answer)
 {
@@ -259,6 +279,7 @@ Suite *suite_order(void)
     TCase *t = tcase_create("one range");
     tcase_add_test(t, commands_of_one_turn_share_a_batch);
     tcase_add_loop_test(t, expendable_command_runs_at_most_once_and_in_order, 0, 3);
+    tcase_add_test(t, expendable_command_does_not_wait_for_a_former_leader_that_hangs);
     tcase_add_test(t, command_is_not_repeated_while_the_former_leader_may_answer);
     tcase_add_test(t, refused_batch_is_retried_first);
     tcase_add_test(t, new_leader_gets_the_oldest_batch_first);
