@@ -449,8 +449,7 @@ void directory_registrar_drop_dead_owners(struct directory_loop *d)
         arena_alloc(net_loop_arena(d->net), (d->entry.count + 1) * sizeof *stale);
     size_t at = 0, count = 0;
     for (struct entry *e; (e = map_next(&d->entry, &at)) != NULL;)
-        if (e->waiting != NULL ? !directory_is_responsive(d, &e->owner)
-                               : !directory_is_live(d, &e->owner))
+        if (e->waiting != NULL ? !can_release(d, &e->owner) : !directory_is_live(d, &e->owner))
             stale[count++] = e;
     for (size_t i = 0; i < count; i++)
         entry_replace_owner(d, stale[i]);
