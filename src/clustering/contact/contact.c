@@ -11,8 +11,9 @@ static bool is_recent(usec_t ended_at, usec_t now)
  * follows a recent one extends it. */
 bool contact_detect_hang(struct contact *c, usec_t since, usec_t now)
 {
-    usec_t due = usec_add(c->checked_at, CONTACT_CHECK_USEC);
-    if (c->has_cluster && contact_is_hang(due, now) && c->hang.ended_at <= c->checked_at) {
+    /* The loop may hang again before the check that follows a hang. */
+    usec_t due = usec_add(usec_max(c->checked_at, c->hang.ended_at), CONTACT_CHECK_USEC);
+    if (c->has_cluster && contact_is_hang(due, now)) {
         if (!is_recent(c->hang.ended_at, due))
             c->hang.began_at = due;
         c->hang.ended_at = now;
@@ -56,6 +57,21 @@ bool contact_is_view_reliable(const struct contact *c, usec_t now)
 static bool is_silent(const struct contact *c, usec_t now)
 {
     return usec_until(c->reached_at, now) > CONTACT_SILENCE_USEC - CONTACT_STALENESS_USEC;
+}
+
+bool contact_take_silence(struct contact *c, usec_t now)
+{
+    struct contact_period silence = c->absence;
+    if (silence.began_at == 0)
+        silence = (struct contact_period){.began_at = c->reached_at};
+    if (silence.ended_at == 0)
+        silence.ended_at = now;
+    if (!c->has_cluster || usec_until(silence.began_at, silence.ended_at) <= CONTACT_SILENCE_USEC ||
+        silence.began_at == c->taken_silence_at)
+        return false;
+
+    c->taken_silence_at = silence.began_at;
+    return true;
 }
 
 /* Contact is back. Other nodes may have taken this one for dead, unless it has run and no member

@@ -51,6 +51,7 @@ struct contact {
     uint64_t processes_hash, last_end_at; /* as they were before that */
     bool
         was_silent; /* since the last check with contact, for so long that others may have gone on */
+    usec_t taken_silence_at; /* the beginning of the last one of contact_take_silence */
     usec_t reached_at, present_until, poll_at; /* reached: by the other nodes */
     struct list peers;
     struct contact_period absence; /* began_at 0: present; ended_at: reached again in this round */
@@ -103,6 +104,10 @@ static inline bool contact_is_absent(const struct contact *c, usec_t now)
 {
     return now > c->present_until;
 }
+
+/* Tells whether the loop has been silent for so long that publishers may have stopped waiting for it, and is
+ * still absent. It does so only once for each such silence. */
+bool contact_take_silence(struct contact *c, usec_t now);
 
 /* Notes a request to the peer. Returns the length of the period that it shall report, or 0. */
 usec_t contact_ask(const struct contact *c, struct contact_peer *p, usec_t now);

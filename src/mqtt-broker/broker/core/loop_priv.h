@@ -113,6 +113,8 @@ struct broker {
     } failing; /* clients that keep failing (failing.c) */
     struct auth_throttle *throttle;
     struct broker_arrivals *arrivals;
+    /* When any loop has last gone on without another node, by a hash of that node (peer/contact.c). */
+    _Atomic usec_t skipped_at[64];
     struct auth_login_cache *login_cache;
     struct cluster_watch *login_watch; /* NULL: no cluster (login_sync.c) */
     struct list login_readers;         /* loop 0 */

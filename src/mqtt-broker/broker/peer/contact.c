@@ -3,7 +3,8 @@
  * Other nodes admit the clients of an absent loop, and report them (arrivals.c). Their old
  * connections end, and their unacknowledged messages are dropped, as if this node had failed. The
  * request is the length of the period to report, in microseconds. The answer is the number of
- * members that are live for the other node, and its report.
+ * members that are live for the other node, and its report. If a byte follows the request, the upper half of
+ * that number tells how many milliseconds ago a message has last skipped the asking node, plus one.
  *
  * Other nodes also publish messages without the clean sessions of a node that they take for dead.
  * These connections end too: only that makes applications subscribe and read retained messages again.
@@ -23,6 +24,7 @@
 #include "cluster/cluster.h"
 #include "codec/cursor.h"
 
+#define WITNESSED_NODES_MIN 3u /* without a witness, publishers never stop waiting (reach.c) */
 #define MISSED "messages may have been missed while this node was cut off from the cluster"
 
 /* Another node that this loop asks. */
@@ -63,6 +65,16 @@ void broker_contact_on_missed_report(struct broker_loop *l, enum broker_missed w
         if (i != l->index)
             broker_loop_link_put(l, i, &report);
     broker_contact_disconnect(l, who, before);
+}
+
+/* This node hangs. A device sends 1 at a second node, which stops waiting for this one, and then 2 at a third.
+ * The links are read in any order afterwards, so 2 may come before 1 and before the report behind it. */
+void broker_contact_on_acknowledged_message(struct broker_loop *l)
+{
+    if (unlikely(contact_is_absent(&l->peer.contact, net_loop_input_now(l->net))) &&
+        cluster_live_count(broker_peer_view(l)) >= WITNESSED_NODES_MIN &&
+        contact_take_silence(&l->peer.contact, net_clock_now()))
+        broker_contact_on_missed_report(l, BROKER_MISSED_BY_ACKNOWLEDGING, /*ago=*/0);
 }
 
 void broker_contact_receive_from_loop(struct broker_loop *l,
@@ -137,6 +149,25 @@ static struct contact_out step(struct broker_loop *l, struct contact_event ev)
     return out;
 }
 
+static _Atomic usec_t *skipped_at_of(struct broker *b, const struct uuid *node)
+{
+    return &b->skipped_at[hash_bytes(node, sizeof *node, b->seed) % countof(b->skipped_at)];
+}
+
+void broker_contact_note_skipped(struct broker_loop *l, const struct uuid *node)
+{
+    atomic_store_explicit(skipped_at_of(l->broker, node), net_clock_now(), memory_order_relaxed);
+}
+
+/* A node was cut off, and order 5 has skipped it. The report of that is stuck in a link that recovers slowly,
+ * while order 6 is published at that node itself. So the answer that ends its absence tells it too. */
+static uint64_t skip_age_of(struct broker_loop *l, const struct uuid *node, usec_t period)
+{
+    usec_t at = atomic_load_explicit(skipped_at_of(l->broker, node), memory_order_relaxed);
+    usec_t age = usec_until(at, net_clock_now());
+    return at != 0 && age < period ? usec_min(age / USEC_MSEC + 1, UINT32_MAX) : 0;
+}
+
 static void on_request(void *arg, struct cluster_request *rq, const struct cluster_from *from,
                        struct str payload)
 {
@@ -144,10 +175,12 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
     struct codec_cursor c = codec_cursor_of(payload);
     usec_t period = codec_cursor_u64(&c), now = net_loop_input_now(l->net);
     struct buf answer = {0};
-    (void)from;
     if (rq == NULL)
         return;
-    buf_put_u64(&answer, cluster_live_count(broker_peer_view(l)));
+
+    uint64_t skip_age = codec_cursor_left(&c) > 0 ? skip_age_of(l, &from->peer, period) : 0;
+    buf_put_u32(&answer, (uint32_t)skip_age);
+    buf_put_u32(&answer, (uint32_t)cluster_live_count(broker_peer_view(l)));
     if (period > 0)
         broker_arrivals_report(l->broker->arrivals, usec_until(period, now), now, &answer);
     cluster_request_reply(rq, buf_str(&answer));
@@ -169,7 +202,12 @@ static void on_answer(void *arg, int outcome, struct str answer)
     struct codec_cursor c = codec_cursor_of(answer);
     usec_t now = net_loop_input_now(l->net);
     struct contact_event ev = {.kind = CONTACT_EV_ANSWER, .now = now, .peer = &s->peer};
-    ev.peer_live_count = codec_cursor_u64(&c);
+    uint64_t skip_age = codec_cursor_u32(&c);
+    ev.peer_live_count = codec_cursor_u32(&c);
+    if (skip_age != 0)
+        broker_contact_disconnect(l, BROKER_MISSED_BY_ACKNOWLEDGING,
+                                  usec_until((skip_age - 1) * USEC_MSEC, now));
+
     struct contact_out out = step(l, ev);
     if (out.has_report && !c.bad)
         end_moved_conns(l, codec_cursor_bytes(&c, codec_cursor_left(&c)), s->peer.asked_at);
@@ -194,6 +232,7 @@ static void ask(struct broker_loop *l, struct source *s, usec_t now)
     if (s->is_asked)
         return;
     buf_put_u64(&period, contact_ask(&l->peer.contact, &s->peer, now));
+    buf_put_u8(&period, 1);
     struct cluster_call call = {.peer = s->node,
                                 .service = CLUSTER_SERVICE_ARRIVALS,
                                 .priority = CLUSTER_PRIORITY_CONTROL,

@@ -29,6 +29,12 @@ static inline bool broker_contact_has_moved(const struct broker_conn *c)
 /* Another node reports that this process has missed messages, most recently `ago` microseconds ago. */
 void broker_contact_on_missed_report(struct broker_loop *l, enum broker_missed who, usec_t ago);
 
+/* A message has gone on without waiting for this node, or without being sent to it. */
+void broker_contact_note_skipped(struct broker_loop *l, const struct uuid *node);
+
+/* Call it before a message of QoS 1 or 2 from another node is delivered. */
+void broker_contact_on_acknowledged_message(struct broker_loop *l);
+
 /* Takes what other loops send: messages, and without a tenant such reports. */
 broker_loop_link_receive broker_contact_receive_from_loop;
 

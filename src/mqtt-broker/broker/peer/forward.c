@@ -219,6 +219,7 @@ static void mark_broken(struct broker_forward *f)
 static void note_missed(struct broker_forward *f, enum broker_missed who)
 {
     f->missed[who] = (struct missed){f, net_clock_now()};
+    broker_contact_note_skipped(f->loop, &f->node);
     schedule_retry(f, DEAD_CHECK_USEC);
 }
 
@@ -404,6 +405,17 @@ static void add_missed_report(struct broker_forward *f, enum broker_missed who,
     buf_deinit(&ago);
 }
 
+/* Nobody waits for order 5, so the will of its publisher may pass it on the link from another node. The first
+ * report therefore leaves at once, and another one when the process is back. */
+static void note_unawaited(struct broker_forward *f)
+{
+    if (f->missed[BROKER_MISSED_BY_ACKNOWLEDGING].at == 0) {
+        note_missed(f, BROKER_MISSED_BY_ACKNOWLEDGING);
+        add_missed_report(f, BROKER_MISSED_BY_ACKNOWLEDGING, open_ensure(f));
+    }
+    note_missed(f, BROKER_MISSED_BY_ACKNOWLEDGING);
+}
+
 /* An unresponsive process keeps its subscribers of QoS 0, so it must learn of their losses at once.
  * It has sent the others away already. */
 static void report_missed(struct broker_forward *f, enum broker_missed who)
@@ -438,7 +450,7 @@ static void release_publishes(struct broker_forward *f)
     struct broker_peer_batch *released = broker_peer_batch_new(f);
     release_all(f, &f->sent, released);
     release_all(f, &f->unsent, released);
-    note_missed(f, BROKER_MISSED_BY_ACKNOWLEDGING);
+    note_unawaited(f);
     broker_peer_batch_end(released, BROKER_OK);
 }
 
@@ -799,13 +811,11 @@ void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *t
     if (!broker_peer_view(l) || is_gone_for_good(l, &to->uuid, to->epoch))
         return;
 
-    /* Nobody waits for order 5, so the will of its publisher may pass it on the link from another node. */
     struct broker_forward *f = forward_ensure(l, to);
-    if (who == BROKER_MISSED_BY_ACKNOWLEDGING && f->missed[who].at == 0) {
+    if (who == BROKER_MISSED_BY_ACKNOWLEDGING)
+        note_unawaited(f);
+    else
         note_missed(f, who);
-        add_missed_report(f, who, open_ensure(f));
-    }
-    note_missed(f, who);
 }
 
 void broker_forward_flush(struct broker_loop *l)

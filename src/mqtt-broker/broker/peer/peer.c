@@ -133,6 +133,9 @@ static bool deliver_record(struct broker_loop *l, struct codec_cursor *c, bool i
     s.tenant = broker_tenant_find(l->broker, r.tenant);
     if (!s.tenant)
         return true; /* a tenant that is not configured here has no sessions here */
+    if (msg.qos > 0)
+        broker_contact_on_acknowledged_message(l);
+
     unsigned to = broker_conn_id_loop(s.conn_id);
     *has_will |= (r.flags & BROKER_PEER_IS_WILL) != 0;
     if (s.conn_id == 0)

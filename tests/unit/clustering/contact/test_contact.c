@@ -149,6 +149,25 @@ START_TEST(packets_read_after_several_hangs_count_from_the_first)
 }
 END_TEST
 
+START_TEST(second_hang_is_noticed_although_no_check_has_followed_the_first)
+{
+    seen.now += 4 * SEC;
+    ck_assert(contact_detect_hang(&c, 0, seen.now));
+    seen.now += 11 * SEC;
+    ck_assert_uint_eq(sent_at(OLD, true), START + 500 * MS);
+}
+END_TEST
+
+START_TEST(silence_that_releases_publishers_is_taken_once)
+{
+    seen.now += 2 * SEC;
+    ck_assert(!contact_take_silence(&c, seen.now));
+    seen.now++;
+    ck_assert(contact_take_silence(&c, seen.now));
+    ck_assert(!contact_take_silence(&c, seen.now + SEC));
+}
+END_TEST
+
 START_TEST(long_hang_explains_timeouts)
 {
     check_after(3 * SEC);
@@ -418,6 +437,8 @@ Suite *unit_suites(int i)
     tcase_add_test(t, node_without_a_cluster_has_no_hangs);
     tcase_add_test(t, hang_counts_from_the_time_of_a_takeover);
     tcase_add_test(t, packets_read_after_several_hangs_count_from_the_first);
+    tcase_add_test(t, second_hang_is_noticed_although_no_check_has_followed_the_first);
+    tcase_add_test(t, silence_that_releases_publishers_is_taken_once);
     tcase_add_test(t, long_hang_explains_timeouts);
     tcase_add_test(t, publish_waits_longer_with_a_quorum_and_without_a_hang);
     tcase_add_test(t, packets_read_after_a_partition_count_from_its_start);
