@@ -255,11 +255,12 @@ static void join_done(struct broker_sub *sub, int outcome, void *arg)
                                       : 0);
         return;
     }
+
+    /* A second SUBSCRIBE for the filter has come before the first was done. It counts, although it may have
+     * found the route in place and joined first. */
     struct broker_sub *duplicate = broker_sub_find(c, sub->filter, sub);
-    /* The client subscribed to the filter twice, and the second SUBSCRIBE came before the first was
-     * done. The second one counts. */
     if (duplicate)
-        sub_remove(duplicate);
+        sub_remove(broker_sub_older(sub, duplicate));
     subscribe_filter_done(item->request, item->index, item->qos);
 }
 
@@ -270,6 +271,7 @@ static void subscribe_local(struct broker_conn *c, struct filter_item *item,
     struct broker_filter *found = broker_filter_find(c->loop, c->tenant, in->filter.filter);
     struct broker_sub *sub = broker_sub_find(c, found, NULL);
     if (sub) {
+        broker_sub_renew(sub);
         sub_set_options(item, sub, in);
         subscribe_filter_done(item->request, item->index, in->qos);
         return;

@@ -37,6 +37,9 @@ struct broker_sub *broker_sub_find(struct broker_conn *c, struct broker_filter *
  * removes the routes. */
 struct broker_sub *broker_sub_add(struct broker_conn *c, uint64_t extra_bytes);
 void broker_sub_free(struct broker_sub *sub);
+/* A SUBSCRIBE has replaced its options, so it counts as the newest one of its connection. */
+void broker_sub_renew(struct broker_sub *sub);
+struct broker_sub *broker_sub_older(struct broker_sub *a, struct broker_sub *b);
 struct broker_shared_sub *broker_shared_sub_add(struct broker_conn *c,
                                                 const struct codec_topic_filter *f,
                                                 uint64_t extra_bytes);

@@ -53,10 +53,9 @@ void broker_subscribe_request_end(struct subscribe_request *s, bool may_have_ret
     }
     if (!s->is_unsubscribe)
         broker_retained_unwatch(c);
-    if (!s->done) {
+    if (!s->done)
         *(s->is_unsubscribe ? &c->unsubscribing : &c->subscribing) -= 1;
-        broker_conn_resume_reading(c);
-    }
+    broker_conn_resume_reading(c); /* the request of an operator fills the window too */
     session_uncharge_for_host(c->session, s->charged);
     mem_free(s->code);
     mem_free(s);

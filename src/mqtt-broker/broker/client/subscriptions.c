@@ -20,6 +20,36 @@ static bool charge(struct broker_conn *c, uint64_t bytes, uint64_t extra_bytes)
     return session_charge_for_host(c->session, bytes + extra_bytes) == 0;
 }
 
+static void sub_link_first(struct broker_sub *sub)
+{
+    sub->link = &sub->conn->client.subs;
+    sub->next = *sub->link;
+    if (sub->next)
+        sub->next->link = &sub->next;
+    *sub->link = sub;
+}
+
+static void sub_unlink(struct broker_sub *sub)
+{
+    *sub->link = sub->next;
+    if (sub->next)
+        sub->next->link = sub->link;
+}
+
+void broker_sub_renew(struct broker_sub *sub)
+{
+    sub_unlink(sub);
+    sub_link_first(sub);
+}
+
+struct broker_sub *broker_sub_older(struct broker_sub *a, struct broker_sub *b)
+{
+    const struct broker_sub *newer = a->conn->client.subs;
+    while (newer != a && newer != b)
+        newer = newer->next;
+    return newer == a ? b : a;
+}
+
 struct broker_sub *broker_sub_add(struct broker_conn *c, uint64_t extra_bytes)
 {
     if (extra_bytes > 0 && !charge(c, 0, extra_bytes))
@@ -28,11 +58,7 @@ struct broker_sub *broker_sub_add(struct broker_conn *c, uint64_t extra_bytes)
     struct broker_sub *sub = mem_new(sizeof *sub);
     sub->conn = c;
     sub->charged = (uint32_t)extra_bytes;
-    sub->link = &c->client.subs;
-    sub->next = c->client.subs;
-    if (sub->next)
-        sub->next->link = &sub->next;
-    c->client.subs = sub;
+    sub_link_first(sub);
 
     c->client.sub_count++;
     broker_count(c->loop, c->tenant, METRIC_TSUB_NUM, 1);
@@ -42,9 +68,7 @@ struct broker_sub *broker_sub_add(struct broker_conn *c, uint64_t extra_bytes)
 void broker_sub_free(struct broker_sub *sub)
 {
     struct broker_conn *c = sub->conn;
-    *sub->link = sub->next;
-    if (sub->next)
-        sub->next->link = sub->link;
+    sub_unlink(sub);
 
     c->client.sub_count--;
     telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
