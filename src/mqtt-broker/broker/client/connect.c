@@ -169,6 +169,23 @@ void broker_connect_end(struct broker_conn *c, const struct session_end *end)
     }
 }
 
+/* Has the client closed the connection while it waited? It may have connected elsewhere since, and its
+ * will and its messages would come late. A client that sends everything at once and leaves does not
+ * wait so long. After a hang, its CONNECT may have waited unread for any time, which the kernel knows. */
+static bool has_given_up(const struct broker_conn *c)
+{
+    const struct broker_connect_state *state = c->client.connecting;
+    usec_t now = net_clock_now();
+    if (now <= usec_add(state->arrived_at, CONTACT_CLOCK_ERROR_USEC) ||
+        !net_stream_is_closed_by_peer(c->stream))
+        return false;
+
+    /* Messages behind the CONNECT are not dropped for a wait that a throttle has imposed. */
+    usec_t since = state->was_unread ? state->arrived_at : state->claimed_at;
+    return !net_stream_has_unread(c->stream) ||
+           (since != 0 && now > usec_add(since, BROKER_GIVEN_UP_USEC));
+}
+
 /* The inbox was not attached or cleared, or the connection has ended meanwhile. */
 static void attach_failed(struct broker_conn *c, enum outcome outcome)
 {
@@ -224,11 +241,16 @@ static void connect_attached(void *arg, const struct stores_attached *a)
         broker_conn_unref(c);
         return;
     }
-    /* The connection broke in the meantime: detach the inbox as after any lost connection. */
+    if (!broker_conn_has_ended(c) && !net_stream_has_unread(c->stream) && has_given_up(c))
+        refuse_for_store_error(c, OUTCOME_E_UNAVAILABLE);
+
+    /* The client has got no CONNACK, and may have announced itself at another node since. So its will stays only
+     * in a resumed session, where it has replaced that of the previous connection. */
     if (broker_conn_has_ended(c)) {
         struct stores_session s = {c->tenant->name.view, session_client_id(c->session),
                                    a->incarnation, a->attach_seq};
         struct stores_detach d = {.expiry_sec = session_expiry_sec(c->session),
+                                  .is_will_discarded = !a->is_present,
                                   .sent_seq = broker_inbox_reader_sent_before(a),
                                   .reason = broker_presence_reason(c->client.end_cause)};
         state_set(c, BROKER_CONN_DETACHING);
@@ -303,23 +325,6 @@ static bool will_authorize(struct broker_conn *c)
     a->will = NULL;
     a->will_delay_sec = 0;
     return true;
-}
-
-/* Has the client closed the connection while it waited? It may have connected elsewhere since, and its
- * will and its messages would come late. A client that sends everything at once and leaves does not
- * wait so long. After a hang, its CONNECT may have waited unread for any time, which the kernel knows. */
-static bool has_given_up(const struct broker_conn *c)
-{
-    const struct broker_connect_state *state = c->client.connecting;
-    usec_t now = net_clock_now();
-    if (now <= usec_add(state->arrived_at, CONTACT_CLOCK_ERROR_USEC) ||
-        !net_stream_is_closed_by_peer(c->stream))
-        return false;
-
-    /* Messages behind the CONNECT are not dropped for a wait that a throttle has imposed. */
-    usec_t since = state->was_unread ? state->arrived_at : state->claimed_at;
-    return !net_stream_has_unread(c->stream) ||
-           (since != 0 && now > usec_add(since, BROKER_GIVEN_UP_USEC));
 }
 
 /* Only a recent hang is worth the system call. */

@@ -720,7 +720,8 @@ static void on_timer(void *arg, usec_t now)
         search_held_input(c);
     if (c->is_open && broker_room_is_waiting(c))
         check_waiting_client(c, now);
-    if (!broker_conn_has_ended(c) && c->client.is_taken_over && c->ends_at <= now)
+    if (!broker_conn_has_ended(c) && c->client.is_taken_over && c->ends_at <= now &&
+        !broker_takeover_await_input(c))
         end_taken_over(c);
     if (!broker_conn_has_ended(c))
         check_deadlines(c, now);

@@ -28,6 +28,7 @@ struct broker_client_conn {
     uint32_t detach_expiry_sec;       /* after its end: expiry interval of the session */
     uint8_t end_cause;                /* after its end: enum session_end_cause */
     uint8_t will;                     /* after its end: enum session_will_verdict */
+    uint8_t takeover_checks_left;     /* with is_taken_over */
     bool is_will_delayed : 1;         /* after its end */
     bool was_connecting_at_drain : 1; /* it was being established when the drain began */
     bool is_probe : 1;                /* the client disconnected before it sent a byte */

@@ -14,6 +14,8 @@
 
 /* The input of a client with a rate limit can last for minutes, and its next CONNECT must not fail. */
 #define INPUT_USEC_MAX CONTACT_OPERATION_USEC
+#define CHECK_USEC (50 * USEC_MSEC)
+#define BEHIND_BYTES ((size_t)16 << 10) /* less input cannot fill a TCP window */
 
 void broker_takeover_end(struct broker_conn *c)
 {
@@ -37,16 +39,38 @@ static bool has_finished_sending(struct broker_conn *c)
     return has_disconnect;
 }
 
+/* A gateway has written an upload, said DISCONNECT and closed. But the end is still in its own send buffer, as
+ * this node has not read the rest yet. */
+static bool is_behind(struct broker_conn *c)
+{
+    uint8_t byte;
+    return c->is_open && net_stream_has_unread(c->stream) &&
+           (!net_stream_is_held(c->stream) ||
+            net_stream_peek(c->stream, BEHIND_BYTES, &byte, 1) > 0);
+}
+
+bool broker_takeover_await_input(struct broker_conn *c)
+{
+    if (!c->stream || c->client.takeover_checks_left == 0 ||
+        !(has_finished_sending(c) || is_behind(c)))
+        return false;
+
+    c->client.takeover_checks_left--;
+    c->client.is_taken_over = true;
+    c->ends_at = broker_loop_now(c->loop) + CHECK_USEC;
+    net_timer_set_by(c->loop->net, &c->timer, c->ends_at);
+    return true;
+}
+
 static void end_or_await_input(struct broker_conn *c)
 {
-    if (!c->stream || !has_finished_sending(c)) {
+    if (c->client.is_taken_over)
+        return;
+
+    usec_t usec = c->ends_at != 0 ? usec_until(broker_loop_now(c->loop), c->ends_at) : USEC_NEVER;
+    c->client.takeover_checks_left = (uint8_t)(usec_min(usec, INPUT_USEC_MAX) / CHECK_USEC);
+    if (!broker_takeover_await_input(c))
         broker_takeover_end(c);
-    } else if (!c->client.is_taken_over) {
-        usec_t at = broker_loop_now(c->loop) + INPUT_USEC_MAX;
-        c->client.is_taken_over = true;
-        c->ends_at = c->ends_at != 0 ? usec_min(c->ends_at, at) : at;
-        net_timer_set_by(c->loop->net, &c->timer, c->ends_at);
-    }
 }
 
 void broker_takeover_begin(struct broker_conn *c)
