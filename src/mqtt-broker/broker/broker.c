@@ -79,12 +79,13 @@ static void host_deliver(void *arg, unsigned loop, uint64_t conn_id,
         broker_undelivered_keep_pushed(&b->loop[loop], conn_id, d, count);
 }
 
-static void host_backlog(void *arg, unsigned loop, uint64_t conn_id, uint64_t next_seq)
+static void host_backlog(void *arg, unsigned loop, uint64_t conn_id, uint64_t next_seq,
+                         uint64_t qos0_next_seq)
 {
     struct broker *b = arg;
     struct broker_conn *c = broker_conn_find(&b->loop[loop], conn_id);
     if (c)
-        broker_inbox_reader_backlog(c, next_seq);
+        broker_inbox_reader_backlog(c, next_seq, qos0_next_seq);
 }
 
 /* Callback of the stores: the session of this connection must end. */

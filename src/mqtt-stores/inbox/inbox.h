@@ -283,13 +283,14 @@ struct inbox_message {
     /* Not 0: queues remove the message so long after its insert. This is no point in time, as the clock
      * of a range may be ahead of the cluster. */
     uint64_t lifetime_ms;
-    /* Not 0: the attach_seq of the connection that has not sent it. A session with a later one refuses it, as
-     * that connection may have got later messages. Needs format 7. */
-    uint64_t returned_by;
+    /* Not 0: a connection of the receiver stores it. A session with a later connection refuses it, as that
+     * one may have got later messages or have unsubscribed. Needs format 7. */
+    uint64_t by_attach_seq;
     bool is_unrepeatable;  /* no queue refuses it: it is stored, or dropped and counted */
     bool is_never_dropped; /* each full named queue refuses it */
     bool has_copies; /* a receiver that is listed again gets another copy, which is no duplicate */
     bool awaits_handover; /* QoS 0 is stored while its lane changes its member */
+    bool is_retained;     /* a push with QoS 0 stays queued until its commit; needs format 7 */
     bool is_broadcast;    /* its expiry may be late, which saves memory in each queue */
     struct inbox_payload_id payload;
     /* Not 0: the command lacks so many bytes of the payload, as an earlier one has stored them. */
@@ -337,6 +338,9 @@ struct inbox_packet {
     uint16_t id;
     /* Kept for a repetition of the PUBLISH: its place in the retain store. Not 0 needs format 7. */
     uint64_t claim, counter;
+    /* A hash of topic and payload. With another one, a known identifier begins a new exchange. Not 0 needs
+     * format 7. */
+    uint32_t content;
 };
 void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
                            const struct inbox_packet *packet);
@@ -494,10 +498,13 @@ must_use bool inbox_effect_decode(struct str bytes, struct inbox_effect *out);
 void inbox_effect_encode_more(struct buf *out, const struct inbox_owner *owner,
                               const struct inbox_ref *ref, uint64_t next);
 
+/* Among the options of a push of QoS 0: no older message waits, and later ones may come without a seq. */
+#define INBOX_OPTION_CAUGHT_UP 0x40u
+
 struct inbox_push {
     struct str client;
     uint64_t incarnation, attach_seq;
-    /* For QoS 0: the number in the QoS 0 queue, when older messages wait there; 0: not stored. */
+    /* For QoS 0: the number in the QoS 0 queue; 0: not stored. */
     uint64_t seq;
     uint64_t offset; /* for the commit of this message; 0 for one of format 1 or 2 */
     uint8_t qos, options;

@@ -25,6 +25,7 @@
 /* A run of QoS 0 messages with different sizes, and its part of a limit for bytes. */
 #define MIXED_RUN_BYTES (256u << 10)
 #define MIXED_RUN_DIVISOR 16u
+#define COPIES_DIVISOR 2u /* of the limits of a queue, for pushed messages of QoS 0 */
 /* of all copies of one stored message */
 #define PUSHED_BYTES_MAX ((uint32_t)capacity("copies of a push", 8 << 20, 256))
 
@@ -380,15 +381,43 @@ static uint8_t admit(struct insert *insert, struct inbox_session *s)
                           is_over_limit ? INBOX_DROP_LIMIT : INBOX_DROP_DISK, /*is_qos0=*/false);
 }
 
-/* Pushes a QoS 0 message to a connected client without storing it. Queues it if the client is away
- * or older ones wait. Returns an enum inbox_outcome. */
+/* Such copies leave most of each limit to the messages that need the queue. */
+static bool has_room_for_copy(const struct insert *insert, const struct inbox_session *s)
+{
+    uint64_t count = s->live != NULL ? s->live->qos0_count : 0, byte_max = insert->fields.byte_max;
+    return is_within_limits(insert, s, COPIES_DIVISOR * count, /*is_qos0=*/true) &&
+           (byte_max == 0 || inbox_queue_bytes(s) + insert->size <= byte_max / COPIES_DIVISOR) &&
+           is_within_budget(insert, s);
+}
+
+/* A switch reports "off" with RETAIN, and the push is lost with a node. A dashboard would show "on" until the
+ * next change. So the queue keeps a copy, which its owner commits, or else fetches. */
+static void push_qos0(struct insert *insert, struct inbox_session *s,
+                      const struct inbox_receiver *r)
+{
+    if (!(insert->fields.flags & INBOX_FLAG_RETAINED) || !has_room_for_copy(insert, s)) {
+        add_to_push(insert, s, /*seq=*/0, /*offset=*/0, r);
+        return;
+    }
+
+    if (!s->is_caught_up) {
+        s->is_caught_up = true;
+        inbox_session_write(insert->st, s);
+    }
+    struct inbox_receiver pushed = *r;
+    pushed.options |= INBOX_OPTION_CAUGHT_UP;
+    add_to_push(insert, s, qos0_store(insert, s, r), /*offset=*/0, &pushed);
+}
+
+/* Pushes a QoS 0 message to a connected client. Queues it if the client is away or older ones wait.
+ * Returns an enum inbox_outcome. */
 static uint8_t store_qos0(struct insert *insert, struct inbox_session *s,
                           const struct inbox_receiver *r)
 {
     uint64_t displaced = 0;
-    bool is_caught_up = s->owner_entry != NULL && (s->live == NULL || s->live->qos0.count == 0);
-    if (is_caught_up) { /* with older messages in the queue, a pushed one would overtake them */
-        add_to_push(insert, s, /*seq=*/0, /*offset=*/0, r);
+    bool has_older = !s->is_caught_up && s->live != NULL && s->live->qos0.count > 0;
+    if (s->owner_entry != NULL && !has_older) {
+        push_qos0(insert, s, r);
         return INBOX_E_PUSHED;
     }
     if (!is_within_budget(insert, s)) {
@@ -638,7 +667,7 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
         return INBOX_E_NONE;
     if (is_duplicate(insert, s))
         return INBOX_E_DUPLICATE;
-    if (insert->fields.returned_by != 0 && insert->fields.returned_by != s->attach_seq)
+    if (insert->fields.by_attach_seq != 0 && insert->fields.by_attach_seq != s->attach_seq)
         return INBOX_E_NONE;
     if (inbox_legacy_skips_absent(&insert->fields) && s->owner_entry == NULL)
         return INBOX_E_AWAY;

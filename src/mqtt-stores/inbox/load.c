@@ -31,6 +31,7 @@ static void load_meta(struct inbox_machine *m, struct inbox_session *s, struct s
     s->window = (uint32_t)f.window;
     s->qos0_drop_oldest = (f.flags & INBOX_FLAG_DROP_OLDEST) != 0;
     s->is_bound = (f.flags & INBOX_FLAG_BOUND) != 0;
+    s->is_caught_up = (f.flags & INBOX_FLAG_CAUGHT_UP) != 0;
     s->created_hlc = f.created_hlc;
     s->detached_hlc = f.detached_hlc;
     s->sent = f.sent;
@@ -93,6 +94,7 @@ static void load_inbound(struct inbox_session *s, const struct row_key *r, struc
     inbound->is_routed = (f.flags & INBOX_FLAG_ROUTED) != 0;
     inbound->claim = f.claim;
     inbound->counter = f.counter;
+    inbound->content = (uint32_t)f.content;
     if (exchange >= s->exchange_next)
         s->exchange_next = exchange + 1;
 }

@@ -61,7 +61,8 @@ static uint64_t hash_live(const struct inbox_session *s)
         sum += hash_bytes(inbound->assigned.p, inbound->assigned.n,
                           inbound->exchange << 16 ^ inbound->packet_id);
         /* 0 in format 6, whose hashes 0.3.0 compares */
-        sum += inbound->exchange * (inbound->claim + 2 * inbound->counter + inbound->is_routed);
+        sum += inbound->exchange *
+               (inbound->claim + 2 * inbound->counter + inbound->is_routed + inbound->content);
     }
     hash_mix(&h, sum + inbox_segments_hash(l->segments) + inbox_holds_sum(s).hash);
     return h;
@@ -81,6 +82,8 @@ static uint64_t hash_session(const struct inbox_session *s)
         hash_mix(&h, v[i]);
     if (s->is_bound) /* other sessions have the same hash as in earlier releases */
         hash_mix(&h, INBOX_FLAG_BOUND);
+    if (s->is_caught_up)
+        hash_mix(&h, INBOX_FLAG_CAUGHT_UP);
     if (s->owner_entry != NULL) {
         hash_mix(&h, hash_bytes(&s->owner_entry->owner.node, sizeof s->owner_entry->owner.node,
                                 STATE_SEED));

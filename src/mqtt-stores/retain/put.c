@@ -96,6 +96,13 @@ static bool is_repeated(const struct retain_writer *writer, const struct retain_
     return previous->claim == writer->claim && previous->counter >= writer->counter;
 }
 
+static bool is_own_duplicate(const struct order *old, const struct retain_writer *writer)
+{
+    const struct retain_writer *last = &old->writer[0];
+    return old->writer_count > 0 && last->client == writer->client &&
+           last->counter != RETAIN_COUNTER_OF_WILL && (last->counter & RETAIN_COUNTER_DUPLICATE);
+}
+
 /* A node dies with a device, which returns under another identifier and publishes "online". The will of
  * the first connection comes seconds later. No number relates the two clients, so the time decides. */
 static bool must_yield(const struct retain_item *item, const struct order *old,
@@ -122,6 +129,10 @@ static struct retain_put_reply store(struct retain_machine *m, const struct reta
 
     /* A message that stays out is delivered as one that came just before the stored one. */
     struct retain_put_reply kept = {.version = old.version - 1};
+    if (put->follows_duplicate && !is_own_duplicate(&old, &writer)) {
+        kept.outcome = RETAIN_E_SUPERSEDED;
+        return kept;
+    }
     if (previous != NULL && is_superseded(&writer, previous)) {
         kept.outcome = RETAIN_E_SUPERSEDED;
         kept.later_claim = previous->claim;
@@ -146,8 +157,9 @@ static struct retain_put_reply store(struct retain_machine *m, const struct reta
     reply.outcome = retain_row_write(m, key, &ordered, now, out);
     buf_deinit(&order);
 
+    /* Subscribers still get a message over a limit, and the stored one must not follow it. */
     if (reply.outcome != 0)
-        reply.version = 0;
+        reply.version = old.version;
     return reply;
 }
 

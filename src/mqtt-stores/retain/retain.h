@@ -58,6 +58,7 @@ uint64_t retain_message_version(const struct retain_message *m);
 
 /* --- commands */
 
+#define RETAIN_COUNTER_DUPLICATE 1u       /* this bit: the client repeats the message */
 #define RETAIN_COUNTER_OF_WILL UINT64_MAX /* a will is the last write of its connection */
 
 struct retain_put {
@@ -72,12 +73,14 @@ struct retain_put {
      * the directory, and one that grows within the connection. claim 0: the write has no order. */
     uint64_t claim, counter;
     uint64_t claim_max; /* not 0: a row with a higher claim has it from a wrong clock */
+    /* It replaces only a write of its own client with RETAIN_COUNTER_DUPLICATE, and is superseded otherwise. */
+    bool follows_duplicate;
 };
 
 struct retain_put_reply {
     uint8_t outcome; /* 0: stored, now or by an earlier run; else enum retain_outcome */
-    /* For the subscribers of the message. It is below that of the row if another message stays, and 0
-     * if the message was refused. */
+    /* For the subscribers of the message. It is below that of the row if a later message stays, and equal
+     * to it if a limit refuses the message. */
     uint64_t version;
     uint64_t later_claim; /* with RETAIN_E_SUPERSEDED */
 };

@@ -46,6 +46,9 @@ struct stores_lease {
     uint64_t hlc, repeats, failures;
 };
 
+/* Among the options of a delivery of QoS 0: it must not be left in the queue, as later ones may have no seq. */
+#define STORES_OPTION_CAUGHT_UP 0x40u
+
 /* A message for a session that is attached on this node. Deliveries of one session come in the
  * order of seq. Some may be missing or come twice. After a gap the receiver fetches the missing
  * ones. */
@@ -107,9 +110,10 @@ struct stores_host {
     /* Messages for the session that was attached with this conn_id, in order. */
     void (*deliver)(void *arg, unsigned loop, uint64_t conn_id, const struct stores_delivery *d,
                     size_t count);
-    /* The inbox has messages below next_seq that were not pushed. Fetch them when the window has
-     * room. */
-    void (*backlog)(void *arg, unsigned loop, uint64_t conn_id, uint64_t next_seq);
+    /* The queues have messages below these numbers whose push has not come; 0: none are known. Fetch them
+     * when the window has room. */
+    void (*backlog)(void *arg, unsigned loop, uint64_t conn_id, uint64_t next_seq,
+                    uint64_t qos0_next_seq);
     /* The session must end. Call directory_release when it has. */
     void (*disconnect)(void *arg, unsigned loop, uint64_t conn_id, enum directory_disconnect why);
     /* A will must be published. Then call stores_will_done. The callback may come again from
@@ -419,8 +423,8 @@ struct stores_origin {
     usec_t patience; /* kv_proposal.patience */
     bool is_will;
     bool has_copies; /* a session may be listed several times, and stores each copy */
-    uint64_t
-        returned_by; /* not 0: the receiver's connection with this attach_seq has not sent it */
+    /* Not 0: the receiver's own connection stores it. The session refuses it if it has a later one. */
+    uint64_t by_attach_seq;
     bool is_acknowledged; /* so nobody can repeat it, as with a will */
     bool is_replay;       /* a retained message for one new subscription; others may get it too */
     bool is_moved;        /* it comes from another queue, so the disk budget has counted it */
@@ -498,6 +502,7 @@ struct stores_exchange {
 bool stores_exchange_member(struct str assigned, uint64_t group, struct stores_receiver *out);
 struct stores_packet {
     uint16_t id;
+    uint32_t content; /* a hash; with another one, a known identifier stands for a new message */
     struct stores_writer writer; /* of a retained message */
     usec_t patience;             /* kv_proposal.patience */
 };
@@ -584,7 +589,10 @@ struct stores_retain_rules {
     struct stores_writer writer;
     /* Not 0: the message may be as old as this time, so what another client has published since stays. */
     uint64_t yields_after;
-    bool is_will;          /* the counter of the writer is ignored */
+    bool is_will;      /* the counter of the writer is ignored */
+    bool is_duplicate; /* its client may have sent it before, and later messages too */
+    /* It is stored only over such a duplicate of its own client, and else ends with E_CONFLICT. */
+    bool follows_duplicate;
     uint64_t cancel_group; /* these two: as in struct kv_proposal */
     usec_t patience;
 };
@@ -595,7 +603,7 @@ struct stores_retain_rules {
  *   E_CONFLICT  a later connection of its client has written the topic, or its will has
  *   E_EXISTS    another client has written it after yields_after
  *
- * version: for codec_msg.version; 0 if the message was refused, and in format 6. */
+ * version: for codec_msg.version; 0 in format 6. */
 typedef void stores_retain_put_cb(void *arg, enum outcome outcome, uint64_t version);
 void stores_retain_put(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                        const struct stores_retain_rules *rules, stores_retain_put_cb *cb,

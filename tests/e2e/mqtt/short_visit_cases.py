@@ -5,7 +5,7 @@ import struct
 from api import admin_request, wait_detached
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from connectors import queue_node
-from mqtt import DISCONNECT, PUBLISH, PUBREC, SUBSCRIBE, Closed, props, text
+from mqtt import DISCONNECT, PUBACK, PUBLISH, PUBREC, SUBSCRIBE, Closed, props, text
 from pictures import last_will, stored
 from releases import wait_switched
 
@@ -101,6 +101,67 @@ def test_repeated_publish_of_qos_2_does_not_roll_the_retained_message_back(w):
     assert stored(n, "heating", 1) == {"heating": "22"}
     assert display.message() == ("heating", "22")
     display.nothing()
+
+
+def test_repeated_qos_1_does_not_replace_the_qos_2_behind_it(w):
+    n = queue_node(w, data=True)
+    wait_switched([n], [n.api])
+    display = subscribed(n, "heating", 2)
+    for is_repeated in False, True:
+        panel = connected(n, "panel", **PERSISTENT)
+        panel.publish("heating", "18", 1, retain=True, dup=is_repeated, pid=1, wait=False)
+        panel.publish("heating", "22", 2, retain=True, dup=is_repeated, pid=2, wait=False)
+        assert panel.expect(PUBACK).reason == 0 and panel.expect(PUBREC).reason == 0
+        panel.drop()
+        assert [display.message()[1] for _ in range(2)] == ["18", "22"]
+    assert stored(n, "heating", 1) == {"heating": "22"}
+
+
+def test_known_packet_identifier_with_other_content_is_a_new_message(w):
+    """The device has lost its power before a PUBREL, and counts from 1 again."""
+    n = queue_node(w, data=True)
+    wait_switched([n], [n.api])
+    home = subscribed(n, "#", 2, "home", **PERSISTENT)
+    device = connected(n, "device", **PERSISTENT)
+    device.publish("reading", "7", 2, pid=1, wait=False)
+    device.expect(PUBREC)
+    device.drop()
+
+    assert connected(n, "device", **PERSISTENT).publish("status", "online", 2, retain=True, pid=1) == 0
+    assert [home.message() for _ in range(2)] == [("reading", "7"), ("status", "online")]
+    assert stored(n, "status", 1) == {"status": "online"}
+
+
+def test_upload_whose_end_is_still_in_the_send_buffer_comes_before_the_next_connection(w):
+    n = queue_node(w, data=True)
+    gateway = connected(n, "gateway", will=last_will("line"))
+    for i in range(8000):
+        gateway.publish("line", str(i).ljust(1000), retain=True)
+    gateway.send(DISCONNECT, 0, b"")
+    gateway.drop()
+
+    connected(n, "gateway")
+    assert stored(n, "line", 1)["line"].strip() == "7999"
+
+
+def test_sleeper_gets_the_correction_of_its_last_visit(w):
+    """QoS 1 comes out of the backlog before the older QoS 0, and the device is gone before the comparison."""
+    n = queue_node(w, data=True)
+    wait_switched([n], [n.api])
+    backend = connected(n)
+    subscribed(n, "device/#", 1, "device", **PERSISTENT).disconnect(wait=True)
+    wait_detached(n.api, "device")
+    for _ in range(300):
+        backend.publish("device/log", "line")
+    backend.publish("device/setting", "old", retain=True)
+    assert backend.publish("device/setting", "new", 1, retain=True) == 0
+
+    device = connected(n, "device", **PERSISTENT)
+    while device.message() != ("device/setting", "old"):
+        pass
+    device.disconnect()
+    device = connected(n, "device", **PERSISTENT)
+    assert device.message() == ("device/setting", "new")
 
 
 def test_skipped_message_does_not_return_with_the_next_connection(w):

@@ -6,11 +6,12 @@
 #include "broker/deliver/correction_priv.h"
 
 #include "broker/admit/access_priv.h"
+#include "broker/admit/quota_priv.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/retained_priv.h"
 #include "codec/topic.h"
-#include "stores/contents.h"
+#include "dist/index.h"
 
 static void send_copy(struct broker_conn *c, const struct session_delivery *d)
 {
@@ -40,7 +41,7 @@ void broker_correction_send_to_clean(struct broker_loop *l, struct broker_tenant
     }
 }
 
-static bool wants(const struct broker_conn *c, const struct stores_session_filter *sub,
+static bool wants(const struct stores_session_info *s, const struct stores_session_filter *sub,
                   const struct codec_msg *stored)
 {
     struct codec_topic_filter f;
@@ -48,38 +49,66 @@ static bool wants(const struct broker_conn *c, const struct stores_session_filte
         f.is_queue)
         return false;
     return codec_topic_match(f.filter, stored->topic) &&
-           !(sub->is_no_local && broker_conn_is_publisher(c, stored));
+           !(sub->is_no_local && str_eq(s->client, stored->publisher));
 }
 
-void broker_correction_send_to_session(struct broker_conn *c, struct str filters,
+/* Returns the number of copies that the session gets. They are in the arena of the turn. */
+static size_t copies_for(struct broker_loop *l, const struct broker_tenant *tenant,
+                         const struct stores_session_info *s, const struct codec_msg *stored,
+                         struct stores_receiver **out)
+{
+    bool is_merged = !tenant->loop[l->index].settings->value.copy_per_subscription;
+    struct stores_receiver *copy = *out =
+        arena_alloc(net_loop_arena(l->net), (s->sub_count + 1) * sizeof *copy);
+    uint32_t *ids = arena_alloc(net_loop_arena(l->net), (s->sub_count + 1) * sizeof *ids);
+    size_t count = 0;
+
+    struct str filters = s->filters;
+    struct stores_session_filter sub;
+    for (size_t i = 0; i < s->sub_count && stores_session_filter(&filters, &sub); i++) {
+        if (!wants(s, &sub, stored))
+            continue;
+
+        if (count == 0 || !is_merged)
+            copy[count++] = (struct stores_receiver){
+                .client = s->client, .incarnation = s->incarnation, .sub_id = ids};
+        if (sub.is_as_published)
+            copy[count - 1].options = DIST_OPTION_AS_PUBLISHED;
+        if (sub.sub_id != 0) {
+            *ids++ = sub.sub_id;
+            copy[count - 1].sub_id_count++;
+        }
+    }
+    return count;
+}
+
+void broker_correction_send_to_session(struct broker_conn *c, const struct stores_session_info *s,
                                        const struct codec_msg *stored)
 {
     /* An access service has allowed the older message of this topic a moment ago. */
     if (!broker_access_is_used(c) && !broker_rights_may_read(c, stored->topic))
         return;
 
-    struct session_delivery merged = {0};
-    struct buf ids = {0};
-    for (struct stores_session_filter sub; stores_session_filter(&filters, &sub);) {
-        if (!wants(c, &sub, stored))
-            continue;
+    struct stores_receiver *copy;
+    size_t count = copies_for(c->loop, c->tenant, s, stored, &copy);
+    for (size_t i = 0; i < count; i++)
+        send_copy(c, &(struct session_delivery){.msg = stored,
+                                                .is_retain_as_published = copy[i].options != 0,
+                                                .sub_id = copy[i].sub_id,
+                                                .sub_id_count = copy[i].sub_id_count});
+}
 
-        struct session_delivery d = {.msg = stored,
-                                     .is_retain_as_published = sub.is_as_published,
-                                     .sub_id = &sub.sub_id,
-                                     .sub_id_count = sub.sub_id != 0};
-        if (c->settings->value.copy_per_subscription) {
-            send_copy(c, &d);
-            continue;
-        }
-        merged.msg = stored;
-        merged.is_retain_as_published |= d.is_retain_as_published;
-        buf_put(&ids, d.sub_id, d.sub_id_count * sizeof *d.sub_id);
-    }
+/* The connection that reads the queue checks the rights. */
+void broker_correction_queue(struct broker_loop *l, struct broker_tenant *tenant,
+                             const struct stores_session_info *s, const struct codec_msg *stored)
+{
+    struct stores_receiver *copy;
+    size_t count = copies_for(l, tenant, s, stored, &copy);
+    if (count == 0)
+        return;
 
-    merged.sub_id = (const void *)ids.p;
-    merged.sub_id_count = ids.n / sizeof *merged.sub_id;
-    if (merged.msg != NULL)
-        send_copy(c, &merged);
-    buf_deinit(&ids);
+    struct stores_origin from = {.limits = broker_quota_queue_limits(l, tenant),
+                                 .has_copies = count > 1,
+                                 .is_acknowledged = true};
+    stores_insert(l->stores, tenant->name.view, stored, &from, copy, count, NULL, NULL);
 }

@@ -221,7 +221,9 @@ static bool deliver_stored_qos0(struct broker_conn *c, const struct stores_deliv
     if (d->seq && d->seq < reader->qos0_next_seq)
         return true;
 
-    bool stays_stored = d->seq && !check_can_send_qos0(c);
+    /* Once the session has caught up, further pushes have no number and would pass one that stays. */
+    bool stays_stored =
+        d->seq && !(d->options & STORES_OPTION_CAUGHT_UP) && !check_can_send_qos0(c);
     if (stays_stored || deliver_stored(c, d) == SESSION_DELIVER_E_FULL) {
         if (d->seq >= reader->qos0_known_seq)
             reader->qos0_known_seq = d->seq + 1;
@@ -277,11 +279,12 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
     broker_inbox_reader_fetch(c);
 }
 
-void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq)
+void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq, uint64_t qos0_next_seq)
 {
-    if (next_seq > c->deliver.reader->known_seq)
-        c->deliver.reader->known_seq = next_seq;
-    if (c->deliver.reader->is_commit_patient)
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    reader->known_seq = usec_max(reader->known_seq, next_seq);
+    reader->qos0_known_seq = usec_max(reader->qos0_known_seq, qos0_next_seq);
+    if (reader->is_commit_patient)
         broker_conn_mark_dirty(c);
     broker_inbox_reader_fetch(c);
 }
@@ -484,7 +487,8 @@ static uint64_t short_queue_max(const struct broker_conn *c)
 static bool is_commit_awaited(const struct broker_conn *c)
 {
     const struct broker_inbox_reader *reader = c->deliver.reader;
-    uint64_t queued = usec_until(reader->deleted_seq, reader->known_seq);
+    uint64_t queued = usec_until(reader->deleted_seq, reader->known_seq) +
+                      usec_until(reader->qos0_committed_seq, reader->qos0_acked_seq);
     uint64_t queued_max = short_queue_max(c);
     bool needs_room = queued_max == 0 || queued > queued_max;
     return !c->is_open || session_commit_is_awaited(c->session) || needs_room ||

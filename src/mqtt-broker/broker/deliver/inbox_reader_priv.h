@@ -70,7 +70,7 @@ static inline struct stores_session broker_inbox_of(const struct broker_conn *c)
 /* Callbacks of the stores: stores_host.deliver and .backlog. */
 void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_delivery *d,
                                  size_t count);
-void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq);
+void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq, uint64_t qos0_next_seq);
 
 /* Fetches messages that the session does not have yet, if it has room. */
 void broker_inbox_reader_fetch(struct broker_conn *c);

@@ -13,6 +13,7 @@
  * 1. The table has the highest version of a topic for each persistent connection, and one for all clean
  *    sessions of the loop. A clean connection has entries of its own only from replays.
  * 2. A recheck is in by_key, and either in `ready`, in `delayed`, or waiting for an answer.
+ * 3. That of a persistent session outlasts the connection: a device may go to sleep right behind its backlog.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/recheck_priv.h"
@@ -35,7 +36,8 @@ struct recheck {
     struct list link;
     struct broker_loop *loop; /* NULL: the loop has ended during the read */
     struct broker_tenant *tenant;
-    uint64_t conn_id; /* 0: the clean sessions */
+    uint64_t conn_id;     /* 0: the clean sessions */
+    uint64_t incarnation; /* of a persistent session, as is `client`; else 0 */
     uint64_t key;
     usec_t due_at;
 
@@ -48,8 +50,22 @@ struct recheck {
     bool has_changed, is_settled; /* during the read */
     uint32_t request_count;   /* of the persistent session, when its subscriptions were asked for */
     struct codec_msg *stored; /* while they are */
-    struct str topic;
+    struct str topic, client;
 };
+
+struct receiver {
+    struct broker_loop *loop;
+    struct broker_tenant *tenant;
+    uint64_t conn_id, incarnation; /* these three: as in struct recheck */
+    struct str client;
+    uint64_t highest_version; /* it has got no higher one on any topic */
+    uint64_t unknown_version; /* it may have got any up to this one, unknown to the table */
+};
+
+static size_t size_of(const struct recheck *r)
+{
+    return sizeof *r + r->topic.n + r->client.n;
+}
 
 static uint64_t key_of(const struct broker_loop *l, const struct broker_tenant *tenant,
                        uint64_t conn_id, struct str topic)
@@ -87,21 +103,23 @@ static void delay(struct recheck *r)
 }
 
 /* NULL: the loop has no room for it. */
-static struct recheck *recheck_new(struct broker_loop *l, struct broker_tenant *tenant,
-                                   uint64_t conn_id, struct str topic)
+static struct recheck *recheck_new(const struct receiver *to, struct str topic)
 {
+    struct broker_loop *l = to->loop;
     struct broker_rechecks *all = &l->deliver.rechecks;
     if (all->by_key.count >= RECHECKS_MAX || l->pressure >= BROKER_PRESSURE_SHED)
         return NULL;
 
     struct recheck init = {.loop = l,
-                           .tenant = tenant,
-                           .conn_id = conn_id,
-                           .key = key_of(l, tenant, conn_id, topic),
-                           .topic = topic};
-    struct recheck *r = STR_PACK(&init, &init.topic);
+                           .tenant = to->tenant,
+                           .conn_id = to->conn_id,
+                           .incarnation = to->incarnation,
+                           .key = key_of(l, to->tenant, to->conn_id, topic),
+                           .topic = topic,
+                           .client = to->incarnation != 0 ? to->client : STR("")};
+    struct recheck *r = STR_PACK(&init, &init.topic, &init.client);
     map_put(&all->by_key, r->key, r);
-    budget_force_charge(&l->broker->memory, sizeof *r + r->topic.n);
+    budget_force_charge(&l->broker->memory, size_of(r));
     make_ready(r);
     return r;
 }
@@ -110,7 +128,7 @@ static void recheck_free(struct recheck *r)
 {
     struct broker_rechecks *all = &r->loop->deliver.rechecks;
     must(!r->is_reading);
-    budget_return(&r->loop->broker->memory, sizeof *r + r->topic.n);
+    budget_return(&r->loop->broker->memory, size_of(r));
     list_del(&r->link);
     must(map_del(&all->by_key, r->key, r));
     if (all->by_key.count == 0)
@@ -132,6 +150,11 @@ static void recheck_settle(struct recheck *r)
 static struct broker_conn *conn_of(const struct recheck *r)
 {
     return r->conn_id != 0 ? broker_conn_find(r->loop, r->conn_id) : NULL;
+}
+
+static bool has_lost_receiver(const struct recheck *r)
+{
+    return r->conn_id != 0 && r->incarnation == 0 && conn_of(r) == NULL;
 }
 
 /* The stored message may still come out of the inbox. */
@@ -156,7 +179,7 @@ static bool read_end(struct recheck *r, bool has_failed)
     net_timer_set_by(l->net, &l->deliver.rechecks.timer, broker_loop_now(l));
 
     const struct broker_conn *c = conn_of(r);
-    if (r->is_settled || (r->conn_id != 0 && c == NULL))
+    if (r->is_settled || has_lost_receiver(r))
         recheck_free(r);
     else if (has_failed || has_backlog(c))
         delay(r);
@@ -189,16 +212,23 @@ static void on_subscriptions(void *arg, enum outcome outcome, const struct store
     r->stored = NULL;
 
     struct broker_conn *c = r->loop ? conn_of(r) : NULL;
+    bool has_session = outcome == OUTCOME_OK && s->incarnation == r->incarnation;
+    r->is_settled |= !has_session && (outcome == OUTCOME_OK || outcome == OUTCOME_E_NO_SESSION);
     r->has_changed |= c != NULL && c->deliver.reader->request_count != r->request_count;
 
     /* The stored message may be in the queue, and its push may be lost. It must not come twice. */
-    if (c != NULL && outcome == OUTCOME_OK && s->incarnation == c->deliver.reader->incarnation) {
-        broker_inbox_reader_backlog(c, s->next_seq);
+    if (c != NULL && has_session) {
+        broker_inbox_reader_backlog(c, s->next_seq, /*qos0_next_seq=*/0);
         c = conn_of(r);
     }
     if (read_end(r, outcome != OUTCOME_OK)) {
+        struct broker_loop *l = r->loop;
+        struct broker_tenant *tenant = r->tenant;
         recheck_end(r, codec_msg_version(stored));
-        broker_correction_send_to_session(c, s->filters, stored);
+        if (c != NULL)
+            broker_correction_send_to_session(c, s, stored);
+        else
+            broker_correction_queue(l, tenant, s, stored);
     }
     codec_msg_unref(stored);
 }
@@ -208,17 +238,16 @@ static void correct(struct recheck *r, const struct codec_msg *stored)
     struct broker_loop *l = r->loop;
     struct broker_tenant *tenant = r->tenant;
     struct broker_conn *c = conn_of(r);
-    if (c == NULL || !session_is_persistent(c->session)) {
+    if (r->incarnation == 0) {
         broker_correction_send_to_clean(l, tenant, c, stored);
         recheck_end(r, codec_msg_version(stored));
         return;
     }
 
     r->stored = codec_msg_dup(stored);
-    r->request_count = c->deliver.reader->request_count;
+    r->request_count = c != NULL ? c->deliver.reader->request_count : 0;
     read_begin(r);
-    stores_session_info_read(l->stores, tenant->name.view, session_client_id(c->session),
-                             on_subscriptions, r);
+    stores_session_info_read(l->stores, tenant->name.view, r->client, on_subscriptions, r);
 }
 
 /* A device was away while its topic was set with QoS 1 and then cleared with QoS 0. The tombstone is gone. */
@@ -261,7 +290,7 @@ static void on_stored(void *arg, const struct stores_retained *found)
 static void read_store(struct recheck *r)
 {
     const struct broker_conn *c = conn_of(r);
-    if (r->conn_id != 0 && c == NULL) {
+    if (has_lost_receiver(r) || stores_is_stopping(r->loop->stores)) {
         recheck_free(r);
     } else if (has_backlog(c)) {
         delay(r);
@@ -292,15 +321,6 @@ static void on_timer(void *arg, usec_t now)
 
 /* ---- delivered messages ---- */
 
-struct receiver {
-    struct broker_loop *loop;
-    struct broker_tenant *tenant;
-    uint64_t conn_id;
-    uint64_t highest_version; /* it has got no higher one on any topic */
-    uint64_t
-        unknown_version; /* it may have got any up to this one, of which the table knows nothing */
-};
-
 static void note(const struct receiver *to, const struct codec_msg *msg)
 {
     struct broker_loop *l = to->loop;
@@ -319,7 +339,7 @@ static void note(const struct receiver *to, const struct codec_msg *msg)
         return;
     }
 
-    if (r == NULL && (r = recheck_new(l, to->tenant, to->conn_id, msg->topic)) == NULL)
+    if (r == NULL && (r = recheck_new(to, msg->topic)) == NULL)
         return;
     r->last_version = version;
     r->passed_version = passed;
@@ -346,6 +366,9 @@ void broker_recheck_note(struct broker_conn *c, const struct codec_msg *msg)
             note(&to, msg);
         return;
     }
+
+    to.incarnation = c->deliver.reader->incarnation;
+    to.client = session_client_id(c->session);
 
     /* A leader of format 6 would send each device of a fleet its firmware a second time. */
     if (msg->version != 0 || !codec_msg_is_large_part(msg->payload))
@@ -392,7 +415,7 @@ void broker_recheck_deinit(struct broker_loop *l)
     struct broker_rechecks *all = &l->deliver.rechecks;
     size_t at = 0;
     for (struct recheck *r; (r = map_next(&all->by_key, &at)) != NULL;) {
-        budget_return(&l->broker->memory, sizeof *r + r->topic.n);
+        budget_return(&l->broker->memory, size_of(r));
         r->loop = NULL;
         if (!r->is_reading) /* otherwise its answer frees it */
             mem_free(r);

@@ -480,6 +480,7 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
     c->deliver.replays->bytes += codec_msg_cost(msg) + MSG_OVERHEAD;
     r->page.steps_left++;
     struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant),
+                                 .by_attach_seq = c->deliver.reader->attach_seq,
                                  .is_replay = true,
                                  .is_awaited = true};
     struct insertion *in = mem_new(sizeof(*in));

@@ -81,7 +81,7 @@ static void add(struct undelivered *u, const struct stores_delivery *d)
 
     struct message *m = mem_new(sizeof *m + d->sub_id_count * sizeof *m->sub_id);
     m->msg = codec_msg_keep(d->msg);
-    m->options = d->options;
+    m->options = d->options & (uint8_t)~STORES_OPTION_CAUGHT_UP;
     m->sub_id_count = (uint32_t)d->sub_id_count;
     for (size_t i = 0; i < d->sub_id_count; i++)
         m->sub_id[i] = d->sub_id[i];
@@ -106,12 +106,23 @@ void broker_undelivered_await_pushes(struct broker_conn *c)
     (void)ensure(c);
 }
 
+/* The inbox has a message with a number. But that of a session which has caught up would stay in front of the
+ * earlier ones that return, so it is committed and returns with them. */
+static bool check_must_return(struct broker_inbox_reader *reader, const struct stores_delivery *d)
+{
+    if (!(d->options & STORES_OPTION_CAUGHT_UP) || d->seq != reader->qos0_next_seq)
+        return d->seq == 0;
+
+    reader->qos0_acked_seq = reader->qos0_next_seq++;
+    return true;
+}
+
 void broker_undelivered_keep_pushed(struct broker_loop *l, uint64_t conn_id,
                                     const struct stores_delivery *d, size_t count)
 {
     struct undelivered *u = find(l, conn_id);
     for (size_t i = 0; u != NULL && i < count; i++)
-        if (d[i].qos == 0 && d[i].seq == 0) /* the inbox has the others */
+        if (d[i].qos == 0 && check_must_return(u->conn->deliver.reader, &d[i]))
             add(u, &d[i]);
 }
 
@@ -141,7 +152,7 @@ static void insert(struct broker_conn *c, const struct message *m)
     struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant),
                                  .cancel_group = c->conn_id,
                                  .is_acknowledged = true,
-                                 .returned_by = c->deliver.reader->attach_seq};
+                                 .by_attach_seq = c->deliver.reader->attach_seq};
     broker_conn_ref(c);
     stores_insert(c->loop->stores, c->tenant->name.view, &copy, &from, &to, 1, on_inserted, c);
 }

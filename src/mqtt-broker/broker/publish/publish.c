@@ -159,6 +159,7 @@ static int admit_and_route(struct broker_conn *c, const struct session_publish *
                                   .conn = c,
                                   .token = in->token,
                                   .msg = &msg,
+                                  .is_dup = in->is_dup,
                                   .may_be_delivered = in->is_dup};
     route_or_queue(&p, in->is_stored ? in->packet_id : 0);
     return first_call_end(&p, out_reason);
@@ -204,6 +205,8 @@ void broker_publish_stored(struct broker_loop *l, struct broker_tenant *tenant,
 {
     struct codec_msg msg;
     memcpy(&msg, stored, sizeof(msg));
+    atomic_init(&msg.refs, 0);
+    msg.incarnation = msg.exchange = 0; /* a receiver would take it for a repetition */
     msg.qos = 0;
 
     struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = &msg};

@@ -41,6 +41,7 @@ struct broker_waiting {
     enum broker_result result;
     uint8_t qos;
     bool is_retain;
+    bool is_dup;           /* the flag of its PUBLISH */
     bool may_be_delivered; /* a receiver may have the message although the publish failed */
     bool may_be_retained;  /* so may the retain store */
     bool must_repeat;      /* disconnect the client instead of refusing the message */
@@ -83,10 +84,10 @@ struct broker_publishing {
     struct broker_flows *flows;     /* without conn: those that have admitted it, or NULL */
     struct broker_waiting *waiting; /* NULL until the first delivery begins */
     size_t receiver_count;
-    uint64_t audience;            /* as in struct broker_targets */
-    size_t stored_count;          /* the number of persistent sessions among the receivers */
-    struct broker_lookup *lookup; /* another node matched it; NULL: the index of this node did */
-    bool may_be_delivered;        /* for the waiting publish */
+    uint64_t audience;             /* as in struct broker_targets */
+    size_t stored_count;           /* the number of persistent sessions among the receivers */
+    struct broker_lookup *lookup;  /* another node matched it; NULL: the index of this node did */
+    bool is_dup, may_be_delivered; /* for the waiting publish */
     bool is_continued_later;
     enum broker_result result;
 };

@@ -175,10 +175,10 @@ static bool start_next(struct broker_publisher *publisher)
     if (unlikely(may_end_connection(w)))
         publisher->barrier = w;
 
-    bool has_effect = w->refusal == BROKER_OK && !w->exchange.is_routed && !is_left_behind(w);
+    bool has_effect = w->refusal == BROKER_OK && !is_left_behind(w);
     if (has_effect && w->is_retain && !w->is_from_store)
         broker_retain_write_begin(w);
-    else if (has_effect)
+    else if (has_effect && !w->exchange.is_routed)
         broker_match_prepare(w);
     return true;
 }
@@ -291,7 +291,7 @@ static bool route_first(struct broker_publisher *publisher, size_t routed_count)
         broker_queue_refuse(w, BROKER_E_UNAVAILABLE);
 
     /* An earlier connection has routed this message of QoS 2. Not even a queue that is full now refuses it. */
-    if (w->exchange.is_routed) {
+    if (w->exchange.is_routed && (!w->is_retain || !broker_result_is_failure(w->refusal))) {
         broker_observe(l, w->tenant, METRIC_EX_DEDUP, w->len, 1);
         end_unrouted(w, BROKER_OK);
         return true;
@@ -354,7 +354,7 @@ void broker_queue_meet(struct broker_waiting *w, enum broker_need need)
 {
     must(w->needs & need);
     w->needs &= (uint8_t)~need;
-    if (w->is_started)
+    if (w->is_started && !w->exchange.is_routed)
         broker_match_prepare(w);
     broker_queue_advance(w->publisher);
 }

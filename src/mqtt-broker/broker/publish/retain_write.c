@@ -11,6 +11,7 @@
 
 #include "broker/peer/contact_priv.h"
 #include "broker/publish/admission_priv.h"
+#include "broker/publish/publish_priv.h"
 #include "broker/publish/queue_priv.h"
 #include "broker/report/failing_priv.h"
 
@@ -23,8 +24,6 @@ static bool is_repetition(const struct broker_waiting *w)
 
 struct stores_writer broker_retain_writer_of(const struct broker_waiting *w)
 {
-    if (is_repetition(w))
-        return w->exchange.writer;
     if (!w->conn)
         return (struct stores_writer){.claim = w->done.claim};
 
@@ -107,16 +106,53 @@ static void on_failure(struct broker_waiting *w, enum outcome outcome)
         w->result = result;
 }
 
+static void put(struct broker_waiting *w, struct stores_retain_rules rules,
+                stores_retain_put_cb *cb)
+{
+    rules.topic_max = w->tenant->limits.retained_max;
+    rules.byte_max = w->tenant->limits.retained_bytes_max;
+    rules.is_will = w->done.is_needed != NULL;
+    rules.cancel_group = w->conn ? w->conn->conn_id : 0;
+    rules.patience = broker_admission_commit_patience(w);
+    stores_retain_put(w->loop->stores, w->tenant->name.view, w->msg, &rules, cb, w);
+}
+
+static void on_restored(void *arg, enum outcome outcome, uint64_t version)
+{
+    struct broker_waiting *w = arg;
+    if (outcome == OUTCOME_OK) { /* receivers that have got the first attempt drop the repetition */
+        w->msg->version = version;
+        broker_publish_stored(w->loop, w->tenant, w->msg);
+    } else if (outcome != OUTCOME_E_CONFLICT && outcome != OUTCOME_E_LIMIT) {
+        on_failure(w, outcome);
+    }
+    broker_queue_meet(w, BROKER_NEED_RETAIN);
+}
+
+/* A device sends "old" with QoS 1 and "new" with QoS 2, misses both answers and repeats both. Nothing tells
+ * that "old" is a repetition, so it is stored again. "new" must then follow it once more. */
+static void restore_behind_duplicate(struct broker_waiting *w)
+{
+    struct stores_retain_rules rules = {
+        .writer = broker_retain_writer_of(w), .is_duplicate = true, .follows_duplicate = true};
+    put(w, rules, on_restored);
+}
+
 static void on_answer(void *arg, enum outcome outcome, uint64_t version)
 {
     struct broker_waiting *w = arg;
     w->msg->version = version;
 
     /* The first attempt of a repetition may have taken effect before that later message. */
-    bool is_late = outcome == OUTCOME_E_CONFLICT || outcome == OUTCOME_E_EXISTS;
-    if (outcome == OUTCOME_OK || (outcome == OUTCOME_E_CONFLICT && is_repetition(w)))
+    if (outcome == OUTCOME_E_CONFLICT && is_repetition(w)) {
         on_stored(w);
-    else if (is_late)
+        restore_behind_duplicate(w);
+        return;
+    }
+
+    if (outcome == OUTCOME_OK)
+        on_stored(w);
+    else if (outcome == OUTCOME_E_CONFLICT || outcome == OUTCOME_E_EXISTS)
         on_late(w, /*is_of_own_client=*/outcome == OUTCOME_E_CONFLICT);
     else
         on_failure(w, outcome);
@@ -125,14 +161,16 @@ static void on_answer(void *arg, enum outcome outcome, uint64_t version)
 
 void broker_retain_write_begin(struct broker_waiting *w)
 {
-    struct stores_retain_rules rules = {.topic_max = w->tenant->limits.retained_max,
-                                        .byte_max = w->tenant->limits.retained_bytes_max,
-                                        .writer = broker_retain_writer_of(w),
-                                        .yields_after = yields_after_of(w),
-                                        .is_will = w->done.is_needed != NULL,
-                                        .cancel_group = w->conn ? w->conn->conn_id : 0,
-                                        .patience = broker_admission_commit_patience(w)};
-    broker_observe(w->loop, w->tenant, METRIC_INGRESS_RETAIN, w->len, 1);
     w->needs |= BROKER_NEED_RETAIN;
-    stores_retain_put(w->loop->stores, w->tenant->name.view, w->msg, &rules, on_answer, w);
+    if (w->exchange.is_routed) {
+        restore_behind_duplicate(w);
+        return;
+    }
+
+    struct stores_retain_rules rules = {.writer = is_repetition(w) ? w->exchange.writer
+                                                                   : broker_retain_writer_of(w),
+                                        .yields_after = yields_after_of(w),
+                                        .is_duplicate = w->is_dup && w->qos == 1};
+    broker_observe(w->loop, w->tenant, METRIC_INGRESS_RETAIN, w->len, 1);
+    put(w, rules, on_answer);
 }

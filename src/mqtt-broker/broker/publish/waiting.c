@@ -56,6 +56,7 @@ struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p)
     w->qos = p->msg->qos;
     w->is_retain = p->msg->is_retain;
     w->may_be_delivered = p->may_be_delivered;
+    w->is_dup = p->is_dup;
     w->len = p->msg->topic.n + p->msg->payload.n;
     w->began = broker_loop_now(p->loop);
     w->patience = broker_admission_patience(p->conn);

@@ -67,6 +67,7 @@ struct inbox_session {
     uint8_t bucket;
     bool qos0_drop_oldest;
     bool is_bound;         /* to its user */
+    bool is_caught_up;     /* all that the QoS 0 queue has was pushed to the present owner */
     uint8_t overdrawn_kib; /* not replicated: see inbox_queue_set_overdrawn */
     char client[];         /* then the user name */
 };

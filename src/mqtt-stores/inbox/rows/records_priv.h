@@ -35,6 +35,8 @@ enum inbox_flag {
     INBOX_FLAG_MAY_OVERDRAW = 1 << 22,
     INBOX_FLAG_OVERDRAWN = 1 << 23,
     INBOX_FLAG_ROUTED = 1 << 24,
+    INBOX_FLAG_RETAINED = 1 << 25,
+    INBOX_FLAG_CAUGHT_UP = 1 << 26,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */

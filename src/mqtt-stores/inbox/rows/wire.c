@@ -198,6 +198,7 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                       (m->limits.share.is_overdrawn ? INBOX_FLAG_OVERDRAWN : 0u) |
                       (m->is_unrepeatable ? INBOX_FLAG_UNREPEATABLE : 0u) |
                       (m->is_never_dropped ? INBOX_FLAG_NEVER_DROPPED : 0u) |
+                      (m->is_retained ? INBOX_FLAG_RETAINED : 0u) |
                       (m->has_copies ? INBOX_FLAG_COPIES : 0u) |
                       (m->awaits_handover ? INBOX_FLAG_AWAITS_HANDOVER : 0u) |
                       (m->is_broadcast ? INBOX_FLAG_BROADCAST : 0u) |
@@ -213,7 +214,7 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
     inbox_put_u64(out, INBOX_TAG(insert_message, tenant_bytes_max), m->limits.share.disk_bytes_max);
     inbox_put_u64(out, INBOX_TAG(insert_message, exchange_bytes_max),
                   m->publisher != 0 ? m->limits.share.exchange_bytes_max : 0);
-    inbox_put_u64(out, INBOX_TAG(insert_message, returned_by), m->returned_by);
+    inbox_put_u64(out, INBOX_TAG(insert_message, by_attach_seq), m->by_attach_seq);
     inbox_put_u64(out, INBOX_TAG(insert_message, lifetime_ms), m->lifetime_ms);
 
     if (m->payload.origin != 0) {
@@ -326,6 +327,7 @@ void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
     inbox_put_u64(out, INBOX_TAG(packet_command, packet_id), packet->id);
     inbox_put_u64(out, INBOX_TAG(packet_command, claim), packet->claim);
     inbox_put_u64(out, INBOX_TAG(packet_command, counter), packet->counter);
+    inbox_put_u64(out, INBOX_TAG(packet_command, content), packet->content);
 }
 
 void inbox_exchanges_add(struct buf *list, uint16_t packet_id, uint64_t exchange)

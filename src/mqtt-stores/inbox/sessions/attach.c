@@ -208,6 +208,7 @@ void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields)
     s->attach_seq++;
     s->token = token;
     s->is_bound |= (f.flags & INBOX_FLAG_BOUND) != 0;
+    s->is_caught_up = false;
     s->detached_hlc = 0;
     s->expiry_sec = (uint32_t)f.expiry_sec;
     s->limit = (uint32_t)f.limit;

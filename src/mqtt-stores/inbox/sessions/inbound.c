@@ -51,7 +51,14 @@ void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session 
     inbox_put_u64(v, INBOX_TAG(inbound_row, flags), inbound->is_routed ? INBOX_FLAG_ROUTED : 0u);
     inbox_put_u64(v, INBOX_TAG(inbound_row, claim), inbound->claim);
     inbox_put_u64(v, INBOX_TAG(inbound_row, counter), inbound->counter);
+    inbox_put_u64(v, INBOX_TAG(inbound_row, content), inbound->content);
     range_out_put(st->out, inbound_key(st, s, inbound->packet_id), buf_str(v));
+}
+
+/* A device loses its power before a PUBREL. After its restart, it counts its packets from 1 again. */
+static bool has_other_content(const struct inbox_inbound *inbound, uint64_t content)
+{
+    return inbound->content != 0 && content != 0 && inbound->content != (uint32_t)content;
 }
 
 /* Registers an inbound QoS 2 PUBLISH. A repeated packet identifier gets the same exchange number
@@ -68,11 +75,16 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
         return;
     }
     struct inbox_inbound *inbound = inbound_find(s, packet_id);
-    bool is_present = inbound != NULL;
+    bool is_present = inbound != NULL && !has_other_content(inbound, f.content);
     if (!is_present) {
-        inbound = inbox_inbound_put(inbox_live_ensure(s), (uint16_t)packet_id, s->exchange_next++);
-        inbound->claim = f.claim;
-        inbound->counter = f.counter;
+        if (inbound == NULL)
+            inbound = inbox_inbound_put(inbox_live_ensure(s), (uint16_t)packet_id, /*exchange=*/0);
+        mem_free(inbound->assigned.p);
+        *inbound = (struct inbox_inbound){.exchange = s->exchange_next++,
+                                          .claim = f.claim,
+                                          .counter = f.counter,
+                                          .content = (uint32_t)f.content,
+                                          .packet_id = (uint16_t)packet_id};
         inbox_inbound_write(st, s, inbound);
     }
 

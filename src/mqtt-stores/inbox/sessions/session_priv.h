@@ -11,7 +11,8 @@
 /* A QoS 2 message from the client whose PUBREL has not arrived. */
 struct inbox_inbound {
     uint64_t exchange;
-    uint64_t claim, counter; /* as in struct inbox_packet */
+    uint64_t claim, counter; /* these three: as in struct inbox_packet */
+    uint32_t content;
     uint16_t packet_id;
     bool is_routed; /* all receivers have the message */
     struct inbox_assigned assigned;

@@ -130,6 +130,7 @@ enum { /* tags of fields */
        RETAIN_TAG_COUNTER,
        RETAIN_TAG_CLAIM_MAX,
        RETAIN_TAG_UNLESS_VERSION,
+       RETAIN_TAG_FOLLOWS_DUPLICATE,
 };
 
 /* The request for one page of matches. */

@@ -140,6 +140,7 @@ void retain_command_put(struct buf *out, const struct retain_put *put)
     codec_record_opt_u64(out, RETAIN_TAG_CLAIM, put->claim);
     codec_record_opt_u64(out, RETAIN_TAG_COUNTER, put->counter);
     codec_record_opt_u64(out, RETAIN_TAG_CLAIM_MAX, put->claim_max);
+    codec_record_opt_u64(out, RETAIN_TAG_FOLLOWS_DUPLICATE, put->follows_duplicate);
 }
 
 static void put_read_number(struct retain_put *put, const struct codec_field *f)
@@ -158,6 +159,8 @@ static void put_read_number(struct retain_put *put, const struct codec_field *f)
         put->counter = f->u64;
     else if (f->tag == RETAIN_TAG_CLAIM_MAX)
         put->claim_max = f->u64;
+    else if (f->tag == RETAIN_TAG_FOLLOWS_DUPLICATE)
+        put->follows_duplicate = f->u64 != 0;
 }
 
 bool retain_put_decode(struct str fields, struct retain_put *out)

@@ -100,8 +100,10 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .has_copies = from->has_copies,
         .awaits_handover = msg->qos == 0,
     };
-    if (stores_can(c, FORMAT_CAN_ORDER_BY_NUMBERS))
-        m.returned_by = from->returned_by;
+    if (stores_can(c, FORMAT_CAN_ORDER_BY_NUMBERS)) {
+        m.by_attach_seq = from->by_attach_seq;
+        m.is_retained = msg->is_retain;
+    }
     if (from->is_moved) {
         m.limits.disk_max = 0;
         m.limits.share.name_bytes_max = 0;
@@ -122,7 +124,8 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         m.payload = stores_series_next(c, from->audience, msg, count);
 
     /* A moved or returned message keeps the order of its queue, not that of its publisher. */
-    if (!from->is_moved && from->returned_by == 0 &&
+    bool is_returned = from->by_attach_seq != 0 && !from->is_replay;
+    if (!from->is_moved && !is_returned &&
         unlikely(stores_broadcast_is_needed(insert, msg, r, count))) {
         stores_broadcast_begin(insert, m, msg, r, count);
         return;

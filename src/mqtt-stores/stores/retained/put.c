@@ -164,6 +164,13 @@ static void set_limits(struct put *put, const struct stores_retain_rules *rules)
         command->topic_max = 1;
 }
 
+static uint64_t counter_of(const struct stores_retain_rules *rules)
+{
+    if (rules->is_will)
+        return RETAIN_COUNTER_OF_WILL;
+    return rules->writer.counter << 1 | (rules->is_duplicate ? RETAIN_COUNTER_DUPLICATE : 0);
+}
+
 void stores_retain_put(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                        const struct stores_retain_rules *rules, stores_retain_put_cb *cb, void *arg)
 {
@@ -186,7 +193,8 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
                                 .qos = msg->qos};
     command->yields_after = rules->yields_after;
     command->claim = rules->writer.claim;
-    command->counter = rules->is_will ? RETAIN_COUNTER_OF_WILL : rules->writer.counter;
+    command->counter = counter_of(rules);
+    command->follows_duplicate = rules->follows_duplicate;
     /* No late message of a client can come for the broker's own topics. */
     command->leaves_tombstone =
         msg->payload.n == 0 && (msg->publisher.n > 0 || !str_has_prefix(msg->topic, STR("$")));

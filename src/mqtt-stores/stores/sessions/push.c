@@ -27,6 +27,9 @@
 /* of the QoS 0 messages that wait for an attach on one loop; further ones are dropped */
 #define DEFERRED_BYTES_MAX 8388608u
 
+static_assert(STORES_OPTION_CAUGHT_UP == INBOX_OPTION_CAUGHT_UP,
+              "a delivery has the options of its push");
+
 struct effect_message {
     struct net_message message;
     struct stores_client *to;
@@ -265,7 +268,7 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
         if (live->incarnation != push.incarnation || live->attach_seq != push.attach_seq)
             continue;
         if (push.qos > 0 && !is_admitted) {
-            host->backlog(host->arg, c->loop, live->conn_id, push.seq + 1);
+            host->backlog(host->arg, c->loop, live->conn_id, push.seq + 1, /*qos0_next_seq=*/0);
             continue;
         }
         struct stores_delivery d = {.seq = push.seq,
@@ -327,7 +330,7 @@ void stores_push_receive(struct stores_client *c, struct str effect)
         if (live->incarnation == 0)
             note_missed(live, e.incarnation, e.next);
         else if (live->incarnation == e.incarnation && live->attach_seq == e.attach_seq)
-            host->backlog(host->arg, c->loop, live->conn_id, e.next);
+            host->backlog(host->arg, c->loop, live->conn_id, e.next, /*qos0_next_seq=*/0);
     } else if (e.kind == INBOX_EFFECT_TAKEN && live->incarnation == e.incarnation &&
                live->attach_seq < e.attach_seq) {
         host->disconnect(host->arg, c->loop, live->conn_id, DIRECTORY_DISCONNECT_GONE);

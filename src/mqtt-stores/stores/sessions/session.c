@@ -291,6 +291,7 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
     if (stores_can(c, FORMAT_CAN_ORDER_BY_NUMBERS)) {
         stored.claim = packet->writer.claim;
         stored.counter = packet->writer.counter;
+        stored.content = packet->content;
     }
     inbox_command_receive(&request->op.bytes, &ref, &stored);
     stores_op_send(&request->op);

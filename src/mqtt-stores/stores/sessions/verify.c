@@ -46,7 +46,7 @@ static void compare_with_inbox(struct stores_client *c, const struct verify_quer
     bool is_ours = state->outcome == INBOX_OK && state->incarnation == live->incarnation &&
                    state->attach_seq == live->attach_seq && state->detached_hlc == 0;
     if (is_ours)
-        host->backlog(host->arg, c->loop, live->conn_id, state->next);
+        host->backlog(host->arg, c->loop, live->conn_id, state->next, state->qos0_next);
     else
         host->disconnect(host->arg, c->loop, live->conn_id, DIRECTORY_DISCONNECT_GONE);
 }

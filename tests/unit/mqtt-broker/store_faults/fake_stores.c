@@ -122,6 +122,7 @@ static void complete_session_info(const struct call *call)
     call->session_info(
         call->arg, call->outcome,
         &(struct stores_session_info){.incarnation = s->last_number,
+                                      .sub_count = s->has_retained,
                                       .next_seq = s->queued ? s->queued->seq + 1 : 1,
                                       .filters = s->has_retained ? STR("f/#") : STR("")});
 }

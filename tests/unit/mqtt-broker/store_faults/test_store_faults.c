@@ -27,7 +27,7 @@ START_TEST(failed_fetch_is_repeated)
     fake_stores_hold(stores, FAKE_STORES_FETCH);
     ck_assert_uint_eq(CONNECT_STORED(), 0);
     struct broker_conn *c = container_of(broker->loop[0].conns.next, struct broker_conn, link);
-    broker_inbox_reader_backlog(c, /*next_seq=*/2);
+    broker_inbox_reader_backlog(c, /*next_seq=*/2, /*qos0_next_seq=*/0);
     fake_stores_set_outcome(stores, FAKE_STORES_FETCH, OUTCOME_OK);
     ck_assert(fake_stores_complete_last(stores));
     TURN_UNTIL(fake_stores_complete_last(stores));

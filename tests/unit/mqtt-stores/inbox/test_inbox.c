@@ -202,6 +202,67 @@ START_TEST(qos0_messages)
 }
 END_TEST
 
+static struct inbox_push push_qos0(struct fixture *w, const struct inbox_ref *ref, const char *text,
+                                   bool is_retained)
+{
+    struct inbox_effect e;
+    struct inbox_push push;
+    struct inbox_message m = {
+        .tenant = ref->tenant, .limits.count_max = 4, .is_retained = is_retained};
+    ck_assert_uint_eq(insert_with(w, ref, 0, &m, str_of(text)), INBOX_E_PUSHED);
+    ck_assert_uint_eq(count_effects(w, INBOX_EFFECT_PUSH, &e), 1);
+    ck_assert(inbox_effect_push(&e.rest, &push));
+    return push;
+}
+
+START_TEST(pushed_retained_message_stays_until_its_commit)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct inbox_attach a = attach_of("c", 1);
+    struct inbox_ref ref = attach(&w, &a);
+    struct inbox_push push = push_qos0(&w, &ref, "on", /*is_retained=*/true);
+    ck_assert_uint_eq(push.seq, 1);
+    ck_assert(push.options & INBOX_OPTION_CAUGHT_UP);
+
+    /* Other messages do not queue behind it, nor do more than half of the limit. */
+    replica_reload(&w.r);
+    ck_assert_uint_eq(push_qos0(&w, &ref, "click", /*is_retained=*/false).seq, 0);
+    ck_assert_uint_eq(push_qos0(&w, &ref, "off", /*is_retained=*/true).seq, 2);
+    ck_assert_uint_eq(push_qos0(&w, &ref, "dim", /*is_retained=*/true).seq, 0);
+    inbox_command_commit(&w.command, &(struct inbox_commit){.ref = ref, .qos0_acked = 1});
+    ck_assert_uint_eq(apply(&w), INBOX_OK);
+
+    /* For the next connection it is a backlog. */
+    ref = attach(&w, &a);
+    ck_assert_uint_eq(insert(&w, &ref, 0, "later", 0, 0), INBOX_OK);
+    ck_str(read_backlog(&w, &ref, true, 0), STR("2:off|3:later"));
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(known_packet_identifier_with_other_content_begins_a_new_exchange)
+{
+    static const struct {
+        uint32_t content;
+        uint64_t exchange;
+    } steps[] = {{7, 1}, {7, 1}, {0, 1}, {9, 2}, {9, 2}};
+    struct fixture w;
+    fixture_open(&w);
+    struct inbox_attach a = attach_of("c", 1);
+    struct inbox_ref ref = attach(&w, &a);
+    for (size_t i = 0; i < countof(steps); i++) {
+        inbox_command_receive(&w.command, &ref,
+                              &(struct inbox_packet){.id = 1, .content = steps[i].content});
+        ck_assert_uint_eq(apply(&w), INBOX_OK);
+        ck_assert_uint_eq(w.reply.exchange, steps[i].exchange);
+        ck_assert_uint_eq(w.reply.floor, steps[i].exchange);
+        replica_reload(&w.r);
+    }
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(inbound_qos2)
 {
     struct fixture w;
@@ -257,14 +318,16 @@ START_TEST(repeated_publish_learns_what_the_first_one_has_done)
     inbox_exchanges_add(&routed, 9, 1);
 
     for (uint64_t exchange = 1; exchange <= 2; exchange++) {
-        inbox_command_receive(&w.command, &ref, &(struct inbox_packet){9, 100, exchange});
+        inbox_command_receive(&w.command, &ref,
+                              &(struct inbox_packet){.id = 9, .claim = 100, .counter = exchange});
         ck_assert_uint_eq(apply(&w), INBOX_OK);
         ck_assert(!w.reply.is_routed);
         inbox_command_inbound_routed(&w.command, &ref, buf_str(&routed));
         ck_assert_uint_eq(apply(&w), INBOX_OK);
         replica_reload(&w.r);
 
-        inbox_command_receive(&w.command, &ref, &(struct inbox_packet){9, 200, 7});
+        inbox_command_receive(&w.command, &ref,
+                              &(struct inbox_packet){.id = 9, .claim = 200, .counter = 7});
         ck_assert_uint_eq(apply(&w), INBOX_OK);
         ck_assert_int_eq(w.reply.is_routed, exchange == 1);
         ck_assert_uint_eq(w.reply.claim, 100);
@@ -699,6 +762,8 @@ Suite *inbox_suite(void)
     tcase_add_loop_test(t, queue_positions_only_advance, 0, 2);
     tcase_add_test(t, first_phase_of_a_message_is_a_new_row);
     tcase_add_loop_test(t, qos0_messages, 0, 2);
+    tcase_add_test(t, known_packet_identifier_with_other_content_begins_a_new_exchange);
+    tcase_add_test(t, pushed_retained_message_stays_until_its_commit);
     tcase_add_test(t, inbound_qos2);
     tcase_add_test(t, repeated_publish_learns_what_the_first_one_has_done);
     tcase_add_loop_test(t, duplicate_exchanges_are_dropped, 0, 2);

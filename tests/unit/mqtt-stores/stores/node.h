@@ -48,12 +48,14 @@ static inline void on_deliver(void *arg, unsigned l, uint64_t conn_id,
     }
 }
 
-static inline void on_backlog(void *arg, unsigned l, uint64_t conn_id, uint64_t next_seq)
+static inline void on_backlog(void *arg, unsigned l, uint64_t conn_id, uint64_t next_seq,
+                              uint64_t qos0_next_seq)
 {
     (void)arg;
     (void)l;
     (void)conn_id;
     (void)next_seq;
+    (void)qos0_next_seq;
     observed.backlogs++;
 }
 
