@@ -94,6 +94,42 @@ static bool is_single_reader(const struct client *client)
     return false;
 }
 
+/* Deliveries show how far a node is with the messages that c has sent before this line, also without answers.
+ * Returns the last such delivery within the span, or else its beginning. */
+static usec_t last_progress(const struct model *m, const struct connection *c,
+                            const struct history_line *before, struct span s)
+{
+    usec_t at = s.from;
+    array_each (msg, m->messages) {
+        bool is_of_c =
+            msg->connection->connect <= c->connect && c->connect <= msg->last_connection->connect;
+        if (msg->line >= before || msg->connection->client != c->client || !is_of_c ||
+            msg->answered_at < s.from)
+            continue;
+        array_each (d, msg->deliveries)
+            if (d->line->at <= s.until && d->asked_at == USEC_NEVER)
+                at = usec_max(at, d->line->at);
+    }
+    return at;
+}
+
+/* LIMITS, "Links that fail": a CONNECT is closed "if the messages of the earlier one take more than 9 seconds". */
+static bool is_behind_backlog(const struct model *m, const struct connection *c)
+{
+    usec_t due_at = c->connect->at + PREVIOUS_USEC_MAX;
+    if (c->session || c->ended_at <= due_at)
+        return false;
+
+    for (const struct connection *early = c->previous; early; early = early->previous) {
+        if (may_be_cut_short(early) ||
+            last_progress(m, early, c->connect, life_of(c)) + ANSWER_USEC_MAX > due_at)
+            return true;
+        if (early->session)
+            break;
+    }
+    return false;
+}
+
 static void check_end(struct model *m, const struct connection *c)
 {
     struct span end = {c->ended_at, c->ended_at};
@@ -123,6 +159,9 @@ static void check_end(struct model *m, const struct connection *c)
 
     /* OPERATE, "A node is sick": "it disconnects clean sessions that subscribe with QoS 1 or 2". */
     if (c->session && !is_persistent(c) && may_still_be_sick(m, c->connect->node, c->ended_at))
+        return;
+
+    if (is_behind_backlog(m, c))
         return;
 
     const char *special = NULL;
@@ -160,6 +199,9 @@ static void check_wait(struct model *m, const struct connection *c, const struct
 {
     wait.until = usec_min(usec_min(wait.until, c->ended_at), m->ended_at);
     wait.from = usec_min(wait.from, wait.until);
+    if (wait.until - wait.from > ANSWER_USEC_MAX)
+        wait.from = last_progress(m, c, sent, wait);
+
     char kind[CHECK_KIND_MAX];
     usec_t usec = wait.until - wait.from;
     usec_t limit = is_healthy(m, wait) ? ANSWER_USEC_MAX : ANSWER_USEC_MAX_IN_FAILURE;

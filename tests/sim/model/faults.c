@@ -4,6 +4,9 @@
 /* A symptom counts for a minute, and the recovery takes up to two after the few relapses of a world. */
 #define SICK_USEC_MAX (180 * USEC_SEC)
 
+#define LONG_HANG_USEC USEC_SEC    /* a node notices each one of this length */
+#define RESUME_USEC (3 * USEC_SEC) /* until TCP has repeated what a fault has held up */
+
 struct span fault_span(const struct model *m, const struct fault *f)
 {
     return (struct span){f->line->at, usec_add(f->ended_at, m->recovery_usec)};
@@ -59,6 +62,40 @@ bool is_concerned(const struct model *m, uint32_t node, struct span s)
         failed = f->line->nodes;
     }
     return false;
+}
+
+static struct span active_span(const struct fault *f)
+{
+    return (struct span){f->line->at, usec_add(f->ended_at, RESUME_USEC)};
+}
+
+bool has_faulty_network(const struct model *m, struct span s)
+{
+    array_each (f, m->faults)
+        if ((fault_is(f, "clog") || fault_is(f, "lossy") || fault_is(f, "deaf") ||
+             fault_is(f, "isolate")) &&
+            spans_meet(active_span(f), s))
+            return true;
+    return false;
+}
+
+usec_t delayed_until(const struct model *m, uint32_t node, usec_t sent_at)
+{
+    struct span way = {sent_at, usec_add(sent_at, MODEL_PROMPT_USEC)};
+    bool is_delayed = false;
+    array_each (f, m->faults) {
+        struct span active = active_span(f);
+        if (!spans_meet(active, way) ||
+            !is_concerned(m, node, (struct span){active.from, active.from}))
+            continue;
+
+        /* The kernel knows how long a CONNECT has waited for a node that hangs. */
+        bool is_measured = fault_is(f, "pause") && f->line->nodes == 1u << (node - 1) &&
+                           f->line->at < sent_at && f->ended_at > f->line->at + LONG_HANG_USEC;
+        is_delayed |= !is_measured;
+        way.until = usec_max(way.until, active.until);
+    }
+    return is_delayed ? way.until : 0;
 }
 
 bool has_fault_named(const struct model *m, const char *name, struct span s)

@@ -156,6 +156,29 @@ static bool has_only_members_away(const struct model *m, const struct group *g,
     return true;
 }
 
+static bool is_too_large_for_a_member(const struct group *g, const struct message *msg)
+{
+    array_each (sub, g->members)
+        if (may_be_too_large(msg, sub->connection->client))
+            return true;
+    return false;
+}
+
+/* QUEUES, "Reading": a single reader gets "all messages, in order", and is disconnected at one "that exceeds its
+ * Maximum Packet Size". */
+static bool may_be_behind_large_message(const struct model *m, const struct group *g,
+                                        const struct message *msg)
+{
+    if (!is_queue(g) || !g->is_ordered)
+        return false;
+    array_each (early, m->messages)
+        if (early->effect.from <= msg->effect.until &&
+            filter_matches(g->filter, early->topic->name) && is_too_large_for_a_member(g, early) &&
+            !is_finished(g, early))
+            return true;
+    return false;
+}
+
 /* held_count: of the unfinished messages so far that members may hold. */
 static void check_due(struct model *m, const struct group *g, const struct message *msg,
                       uint64_t *held_count)
@@ -180,7 +203,8 @@ static void check_due(struct model *m, const struct group *g, const struct messa
     /* QUEUES, "Reading": "A reader with QoS 0 empties the queue if no session subscribes with QoS 1." */
     bool may_be_emptied = is_queue(g) && has_member_with_qos(g, 0, (struct span){0, last->at});
     if (may_be_emptied || may_have_expired(msg, last->at) ||
-        may_stay_with_member(m, g, msg, last->at) || may_wait_after_failures(m, g, msg, last->at))
+        may_be_behind_large_message(m, g, msg) || may_stay_with_member(m, g, msg, last->at) ||
+        may_wait_after_failures(m, g, msg, last->at))
         return;
     if (*held_count < held_max(m, g, last->at)) {
         ++*held_count;
@@ -248,6 +272,11 @@ static void check_repetitions(struct model *m, const struct group *g, const stru
         bool is_one_exchange = msg->connection->session == msg->last_connection->session;
         /* A member that has stalled reads late what it got first, and has lost to the other one since. */
         bool may_be_earlier = d->line->qos == 1 && d->connection->has_stalled;
+
+        /* A group that has ended meanwhile is a new one, to which the repetition of a publisher is new too. */
+        if (first && msg->send_count > 1 && !is_queue(g) &&
+            kept_until(g, first->line->at) < d->line->at)
+            first = NULL;
         if (first && first->line->qos == 2 && is_one_exchange && !is_will(msg) && !may_be_earlier &&
             !may_be_interrupted(m, first, d->line->at))
             model_report(m, d->line->at,
@@ -283,21 +312,14 @@ static bool may_be_overtaken(const struct model *m, const struct delivery *d)
     if (d->line->qos == 0 || d->message->line->qos == 0 || may_be_late(m, d->message))
         return true;
 
-    /* Its first PUBLISH may have come before the group, which then gets only the duplicate. */
+    /* Its first PUBLISH may have come before the group or to a full queue, which then gets only the duplicate. */
     usec_t sent_at = d->message->effect.from;
-    if (d->message->send_count > 1 && kept_until(d->group, sent_at) == sent_at)
+    if (d->message->send_count > 1 &&
+        (m->queue_limit != 0 || kept_until(d->group, sent_at) == sent_at))
         return true;
     if (end_at_broker(m, c).from <= d->line->at || may_be_rewound(m, d))
         return true;
     return d->line->qos == 2 && c->accepted_at > d->message->effect.from;
-}
-
-static bool is_too_large_for_a_member(const struct group *g, const struct message *msg)
-{
-    array_each (sub, g->members)
-        if (may_be_too_large(msg, sub->connection->client))
-            return true;
-    return false;
 }
 
 static void check_lanes(struct model *m, const struct group *g)

@@ -2,7 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "sim/model/model.h"
 
-#define HEADER_BYTES_MAX 64 /* of a PUBLISH, beside its topic and payload */
+#define HEADER_BYTES_MAX 64              /* of a PUBLISH, beside its topic and payload */
+#define STORE_USEC_MAX (200 * USEC_MSEC) /* for one retained message, with tiny tables */
 #define DISCONNECT_WITH_WILL 4
 
 bool may_have_expired(const struct message *msg, usec_t at)
@@ -20,14 +21,19 @@ bool may_be_too_large(const struct message *msg, const struct client *client)
     return false;
 }
 
-/* GUARANTEES, "The rule": "A publisher moves away from a node that hangs, is cut off or has a sick network.
- * A message that this node has not acknowledged can arrive late." */
+/* GUARANTEES, "The rule": "A publisher reconnects while a node hangs, is cut off or has a sick network.
+ * A message that it has sent without an acknowledgement can arrive late." */
 bool may_be_late(const struct model *m, const struct message *msg)
 {
     const struct connection *c = msg->connection;
     bool is_acknowledged_there = msg->answered_at != USEC_NEVER && msg->send_count == 1;
-    return !is_will(msg) && !is_acknowledged_there && c->ended_at != USEC_NEVER &&
-           is_concerned(m, c->connect->node, (struct span){msg->line->at, c->ended_at});
+    if (is_will(msg) || is_acknowledged_there || c->ended_at == USEC_NEVER)
+        return false;
+
+    /* The node may fail while it still works on the packets of a connection that has ended. */
+    usec_t until = c->next ? usec_min(c->next->accepted_at, c->next->ended_at) : c->ended_at;
+    return is_concerned(m, c->connect->node,
+                        (struct span){msg->line->at, usec_max(until, c->ended_at)});
 }
 
 /* ARCHITECTURE, "Late messages": after a hang, a node drops the unacknowledged messages of clients that have
@@ -53,7 +59,7 @@ bool may_be_interrupted(const struct model *m, const struct delivery *d, usec_t 
         return true;
 
     usec_t done_at = usec_add(d->acknowledged_at, MODEL_PROMPT_USEC);
-    return done_at > d->connection->ended_at &&
+    return (done_at > d->connection->ended_at || d->line->dup) &&
            has_fault_named(m, "restore", (struct span){d->line->at, until});
 }
 
@@ -75,6 +81,17 @@ static bool has_reached_node(const struct message *msg, usec_t settled)
     return c->ended_at > settled || (c->disconnect && c->ending == ENDING_CLOSED);
 }
 
+/* GUARANTEES, "Overload": a packet waits for those before it. No answer shows when a burst of retained messages
+ * with QoS 0 is through, but a delivery does. */
+static usec_t burst_until(const struct message *msg)
+{
+    struct connection *c = msg->last_connection;
+    if (msg->line->qos == 0 && msg->line->retain)
+        c->stored_until = usec_max(c->stored_until, msg->line->at) + STORE_USEC_MAX;
+    return msg->deliveries.count > 0 ? usec_min(c->stored_until, msg->deliveries.at[0]->line->at)
+                                     : c->stored_until;
+}
+
 static void publish_derive(const struct model *m, struct message *msg)
 {
     usec_t sent_at = msg->line->at;
@@ -92,10 +109,11 @@ static void publish_derive(const struct model *m, struct message *msg)
         return;
     }
 
-    /* GUARANTEES, "The rule": "QoS 0 can be lost under overload or when a node fails". */
+    /* GUARANTEES, "The rule": "QoS 0 can be lost under overload, or when a node fails". */
     usec_t last_sent_at = msg->send_count == 1 ? sent_at : msg->last_connection->ended_at;
     msg->effect =
         (struct span){sent_at, settled_at(m, turn_at(msg->last_connection, last_sent_at))};
+    msg->effect.until = usec_max(msg->effect.until, burst_until(msg));
     msg->is_certain = is_healthy(m, msg->effect) && has_reached_node(msg, msg->effect.until);
 }
 

@@ -138,11 +138,15 @@ static bool is_safe_with_qos0(const struct model *m, const struct message *msg,
                               const struct session *s, usec_t until)
 {
     struct span way = {msg->effect.from, until};
-    for (const struct connection *c = s->first; c; c = c->next)
-        if (c->ended_at != USEC_NEVER && spans_meet(end_at_broker(m, c), way))
+    for (const struct connection *c = s->first; c; c = c->next) {
+        struct span end = end_at_broker(m, c);
+        if (c->next && c->last_packet_count > 0) /* the node reads these first */
+            end.until = usec_max(end.until, usec_min(c->next->accepted_at, c->next->ended_at));
+        if (c->ended_at != USEC_NEVER && spans_meet(end, way))
             return false;
+    }
 
-    /* GUARANTEES, "The rule": "QoS 0 can be lost under overload or when a node fails". */
+    /* GUARANTEES, "The rule": "QoS 0 can be lost under overload, or when a node fails". */
     return is_healthy(m, way) && m->queue_limit == 0;
 }
 
@@ -177,7 +181,8 @@ static void check_due(struct model *m, const struct message *msg, const struct s
         return;
 
     /* The same table: "`Durability = 2` acknowledges from memory, and the message cannot be stored." */
-    if (m->durability == DURABILITY_OF_MEMORY && has_fault_named(m, "lost-replies", msg->effect))
+    struct span storing = {msg->effect.from, usec_add(msg->effect.until, MODEL_PROMPT_USEC)};
+    if (m->durability == DURABILITY_OF_MEMORY && has_fault_named(m, "lost-replies", storing))
         return;
 
     /* LIMITS, "Configurable limits": QoS 0 always has a limit. The broker counts what exceeds it. */
@@ -265,8 +270,12 @@ static bool is_cause_possible(const struct model *m, const struct client *client
         return intervened_at(m, client, HISTORY_DELETE, when) != USEC_NEVER;
     if (has_cause(drop, "purged"))
         return may_be_purged(m, client, when);
-    if (has_cause(drop, "node_failed") || has_cause(drop, "overtaken"))
+    if (has_cause(drop, "node_failed"))
         return !is_healthy(m, when);
+    if (has_cause(
+            drop,
+            "overtaken")) /* GUARANTEES, "The rule": QoS 0 can be lost when "a leader changes" */
+        return m->node_count > 1;
     if (has_cause(drop, "queue_limit"))
         return m->queue_limit != 0 || drop->qos == 0 || has_fault_named(m, "full-queues", when);
     if (has_cause(drop, "not_stored"))

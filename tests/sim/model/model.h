@@ -16,10 +16,6 @@
  * 30 seconds as the longest wait, and TCP needs some more to notice that a link is back. */
 #define MODEL_RECOVERY_USEC (40 * USEC_SEC)
 
-/* LIMITS, "Links that fail": of two connections, "If they began within half a second and the first had no
- * CONNACK, either can stay." */
-#define MODEL_RIVAL_USEC (500 * USEC_MSEC)
-
 /* A growing array of pointers. */
 #define ARRAY(type)                                                                                \
     struct {                                                                                       \
@@ -50,6 +46,10 @@ struct connection {
     struct connection *previous, *next; /* of its client */
     struct session *session;            /* NULL: no CONNACK has accepted it */
     usec_t accepted_at, ended_at;       /* as the client has seen them, or USEC_NEVER */
+    usec_t
+        rival_until; /* it has no order with the connections of its client that begin until then */
+    usec_t
+        stored_until; /* its retained messages of QoS 0 so far, if each waits for the one before */
     enum ending ending;
     uint32_t code; /* of a refusal, or of the DISCONNECT of its node */
     const struct history_line *disconnect, *alive;
@@ -226,6 +226,13 @@ bool may_still_be_sick(const struct model *m, uint32_t node, usec_t at);
  * Otherwise NULL. */
 const struct fault *only_hang(const struct model *m, uint32_t node, usec_t at);
 
+/* Until when faults may hold up a CONNECT that was sent to the node at that time, without the node knowing for how
+ * long. 0: they cannot. */
+usec_t delayed_until(const struct model *m, uint32_t node, usec_t sent_at);
+
+/* Tells whether the network of any node loses packets in the span. */
+bool has_faulty_network(const struct model *m, struct span s);
+
 bool has_fault_named(const struct model *m, const char *name, struct span s);
 
 /* The first quiet moment from then on, or USEC_NEVER. */
@@ -270,12 +277,9 @@ static inline struct span life_of(const struct connection *c)
 
 static inline bool has_rival_before(const struct connection *c)
 {
-    for (const struct connection *early = c->previous; early; early = early->previous) {
-        if (early->connect->at + MODEL_RIVAL_USEC < c->connect->at)
-            return false;
-        if (early->accepted_at == USEC_NEVER)
+    for (const struct connection *early = c->previous; early; early = early->previous)
+        if (early->rival_until >= c->connect->at)
             return true;
-    }
     return false;
 }
 

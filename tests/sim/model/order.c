@@ -16,7 +16,7 @@ static bool is_earlier(const struct connection *early, const struct connection *
 {
     if (early->session)
         return early->connect < late->connect;
-    return late->session && early->connect->at + MODEL_RIVAL_USEC < late->connect->at;
+    return late->session && early->rival_until < late->connect->at;
 }
 
 static bool has_prompt_connack(const struct connection *c)
@@ -43,40 +43,48 @@ static bool must_precede(const struct model *m, const struct message *early,
         return (late->line->retain || has_prompt_connack(late->connection)) &&
                early->line->delay == 0 && is_earlier(early->connection, late->connection);
 
-    /* LIMITS, "Links that fail": two connections have no order "If they began within half a second and the
-     * first had no CONNACK". */
-    const struct connection *first = early->connection, *second = late->connection;
-    if (first != second && !first->session &&
-        first->connect->at + MODEL_RIVAL_USEC > second->connect->at)
+    if (early->connection != late->connection &&
+        early->connection->rival_until > late->connection->connect->at)
+        return false;
+
+    /* LIMITS, "Links that fail": a node that loses packets "can let a client in before its previous connection
+     * has ended". */
+    bool is_open = early->answered_at > late->connection->connect->at;
+    if (early->connection != late->connection && is_open &&
+        has_faulty_network(m, (struct span){early->line->at, late->line->at}))
         return false;
 
     return early->line < late->line && early->line->qos == late->line->qos &&
            (!may_be_late(m, early) || is_left_behind(m, early));
 }
 
-/* The first PUBLISH may have come before the subscription or to a full queue, or may have expired. With QoS 0, it
- * may have been lost with a connection. The client then gets only the duplicate. */
+/* The first PUBLISH may have come before the subscription or to a full queue, or may have expired or been purged.
+ * With QoS 0, it may have been lost with a connection. The client then gets only the duplicate. */
 static bool may_be_duplicate(const struct model *m, const struct delivery *d)
 {
     const struct message *msg = d->message;
-    if (m->queue_limit != 0 || may_have_expired(msg, d->line->at) || d->line->qos == 0)
+    if (m->queue_limit != 0 || may_have_expired(msg, d->line->at) || d->line->qos == 0 ||
+        may_be_purged(m, d->connection->client, (struct span){msg->effect.from, d->line->at}))
         return msg->send_count > 1;
 
+    bool is_own = d->connection->client == msg->connection->client;
     array_each (sub, d->connection->client->subscriptions)
-        if (span_covers(sub->certain, msg->effect) && filter_matches(sub->filter, d->line->topic))
+        if (span_covers(sub->certain, msg->effect) && !(is_own && sub->line->no_local) &&
+            !sub->group && sub->line->qos >= d->line->qos &&
+            filter_matches(sub->filter, d->line->topic))
             return false;
     return msg->send_count > 1;
 }
 
-/* Its publisher has not waited for the node of the subscriber, so the next message may have passed it. */
-static bool is_clean_at_failed_node(const struct model *m, const struct delivery *d)
+/* LIMITS, "Links that fail": publishers stop waiting for a node that has failed, and its subscribers of QoS 0 "can
+ * get the messages of two connections of a publisher in the wrong order". */
+static bool may_be_passed(const struct model *m, const struct delivery *d,
+                          const struct message *late)
 {
     const struct connection *c = d->connection;
     const struct span way = {d->message->effect.from, d->line->at};
-    return !is_persistent(c) && is_concerned(m, c->connect->node, way) &&
-           (is_will(d->message) || has_fault_named(m, "pause", way) ||
-            has_fault_named(m, "isolate", way) || has_fault_named(m, "deaf", way) ||
-            has_fault_named(m, "skew", way));
+    return d->line->qos == 0 && !is_persistent(c) && is_concerned(m, c->connect->node, way) &&
+           (is_will(d->message) || is_will(late) || d->message->connection != late->connection);
 }
 
 static void report(struct model *m, const struct delivery *d, const struct delivery *before)
@@ -90,8 +98,6 @@ static void report(struct model *m, const struct delivery *d, const struct deliv
         kind = "order: will without CONNACK after birth";
     else if (is_will(early) && early->line->qos == 0 && !is_healthy(m, early->effect))
         kind = "order: will of QoS 0 after birth, failure";
-    else if (is_clean_at_failed_node(m, d))
-        kind = "order: clean session at a node that was away";
     if (is_left_behind(m, early))
         kind = "order: late message";
     m->focus.message = early;
@@ -114,7 +120,8 @@ static void check_stream(struct model *m, const struct client *client, const str
             if (before->line < d->line && before->line->qos == d->line->qos &&
                 before->message->connection->client == d->message->connection->client &&
                 before->connection->session == d->connection->session &&
-                must_precede(m, d->message, before->message))
+                must_precede(m, d->message, before->message) &&
+                !may_be_passed(m, d, before->message))
                 report(m, d, before);
 }
 
@@ -133,9 +140,13 @@ static void check_copy(struct model *m, const struct delivery *copy)
     if (is_will(early) || early->send_count > 1)
         return;
 
-    const char *kind = copy->asked_at < copy->connection->connect->at
-                           ? "order: retained copy, previous connection"
-                           : "order: retained copy";
+    /* GUARANTEES, "The rule": "a queued QoS 0 message can come again" after a failure. */
+    bool is_of_previous = copy->asked_at < copy->connection->connect->at;
+    if (is_of_previous && copy->line->qos == 0 && !is_healthy(m, early->effect))
+        return;
+
+    const char *kind =
+        is_of_previous ? "order: retained copy, previous connection" : "order: retained copy";
     m->focus =
         (struct focus){.client = copy->connection->client, .topic = early->topic, .message = early};
     array_each (late, early->topic->messages) {

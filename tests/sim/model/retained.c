@@ -21,11 +21,22 @@ static uint32_t number_of(const struct message *msg)
 
 /* ---- the store ---- */
 
+/* Tells whether its client has repeated an earlier write of QoS 1, which it must then replace once more. */
+static bool follows_duplicate(const struct message *msg)
+{
+    array_each (early, msg->topic->messages)
+        if (early->line < msg->line && early->line->qos == 1 && early->line->retain &&
+            early->connection->client == msg->connection->client &&
+            early->last_connection->connect > msg->connection->connect)
+            return true;
+    return false;
+}
+
 /* A repeated publish of QoS 2 has no second effect, so its first delivery shows when it had the one. */
 static usec_t written_until(const struct model *m, const struct message *msg)
 {
     if (msg->line->qos == 2 && msg->send_count > 1 && msg->deliveries.count > 0 &&
-        msg->connection->session == msg->last_connection->session)
+        !follows_duplicate(msg) && msg->connection->session == msg->last_connection->session)
         return usec_min(msg->effect.until, settled_at(m, msg->deliveries.at[0]->line->at));
 
     /* LIMITS, "The last retained message": "The store can take a message after its publish has failed." */
@@ -40,7 +51,9 @@ static bool precedes_in_client(const struct model *m, const struct message *a,
     const struct connection *early = a->connection, *late = b->connection;
 
     /* MQTT 5, section 4.3.2: a receiver cannot tell a repetition of QoS 1 from a new message. */
-    const struct connection *writer = b->line->qos == 2 ? b->connection : b->last_connection;
+    bool is_repeated_behind = a->line < b->line && b->answered_at != USEC_NEVER;
+    const struct connection *writer =
+        b->line->qos == 2 && !is_repeated_behind ? b->connection : b->last_connection;
     if (a->line->qos == 1 && a->last_connection->connect > writer->connect)
         return false;
     if (early == late)
@@ -49,7 +62,7 @@ static bool precedes_in_client(const struct model *m, const struct message *a,
     if (early->connect > late->connect || !late->session)
         return false;
     if (!early->session)
-        return a->send_count == 1 && early->connect->at + MODEL_RIVAL_USEC < late->connect->at;
+        return a->send_count == 1 && early->rival_until < late->connect->at;
 
     /* GUARANTEES, "The picture of a connected application": "A will comes before the birth of the next connection." */
     return is_will(a) ? a->line->delay == 0 && !is_will(b) : !may_be_late(m, a);

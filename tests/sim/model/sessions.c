@@ -9,6 +9,8 @@
 #define LONG_BACKLOG_COUNT 50
 #define LAST_PACKETS_USEC (5 * USEC_SEC)
 
+#define RIVAL_USEC (500 * USEC_MSEC)
+
 #define THROTTLE_COUNT 20
 #define THROTTLE_INTERVAL_USEC (3 * USEC_SEC)
 
@@ -270,10 +272,21 @@ static void turns_derive(struct connection *c)
     }
 }
 
+/* LIMITS, "Links that fail": two connections have no order if the first had no CONNACK, and "they began within
+ * half a second or a failure has delayed the first". */
+static void rivals_derive(const struct model *m, struct connection *c)
+{
+    if (c->accepted_at == USEC_NEVER)
+        c->rival_until = usec_max(c->connect->at + RIVAL_USEC,
+                                  delayed_until(m, c->connect->node, c->connect->at));
+}
+
 void sessions_derive(struct model *m)
 {
-    array_each (c, m->connections)
+    array_each (c, m->connections) {
         turns_derive(c);
+        rivals_derive(m, c);
+    }
     array_each (msg, m->messages)
         if (msg->line->qos == 0 && msg->line->at + MODEL_PROMPT_USEC > msg->connection->ended_at)
             msg->connection->last_packet_count++;

@@ -5,6 +5,8 @@
 /* A message that waited in the node when the UNSUBACK left follows it at once, if nothing is before it. */
 #define BUFFERED_USEC (500 * USEC_MSEC)
 #define EXPIRY_SLACK_USEC (2 * USEC_SEC)
+#define STALE_INDEX_USEC (10 * USEC_SEC)
+#define CLOCK_ERROR_USEC (500 * USEC_MSEC) /* between two nodes */
 
 #define REPORT(m, d, kind, what)                                                                   \
     model_report((m), (d)->line->at, (kind), "%s gets message %u on %s, %s", (d)->line->client,    \
@@ -46,7 +48,13 @@ static bool may_explain(const struct model *m, const struct subscription *sub,
     /* GUARANTEES, "Shared subscriptions": the backlog is "for all members, also for new ones". */
     if (d->group || d->may_be_copy)
         return msg->effect.from <= sub->possible.until;
-    return spans_meet(sub->possible, (struct span){msg->effect.from, routed_until(m, msg)}) &&
+
+    /* LIMITS, "Links that fail": during a failure, QoS 0 "can reach a persistent session that has just
+     * unsubscribed". */
+    struct span possible = sub->possible;
+    if (msg->line->qos == 0 && is_persistent(d->connection) && !is_healthy(m, msg->effect))
+        possible.until = usec_add(possible.until, STALE_INDEX_USEC);
+    return spans_meet(possible, (struct span){msg->effect.from, routed_until(m, msg)}) &&
            !follows_own_unsubscribe(sub, msg);
 }
 
@@ -182,16 +190,30 @@ static const struct delivery *first_delivery_to(const struct message *msg,
     return NULL;
 }
 
+static bool follows_will(const struct delivery *copy)
+{
+    const struct delivery *last = NULL;
+    array_each (d, copy->connection->deliveries)
+        if (d->line < copy->line && d->line->topic == copy->line->topic)
+            last = d;
+    return last && last->message && is_will(last->message);
+}
+
 /* LIMITS, "The last retained message": the node repeats the stored message if an older one may have followed
- * it. The session has got it before, or a connection of it began while the message was on its way. */
+ * it. The session has got it before, or a late will, or it has changed its connection while the message was on
+ * its way. */
 static bool may_need_copy(const struct delivery *copy)
 {
     const struct client *client = copy->connection->client;
-    for (const struct connection *c = client->first; c; c = c->next)
-        if (spans_meet(copy->message->effect,
-                       (struct span){c->connect->at, usec_min(c->accepted_at, c->ended_at)}))
+    struct span way = {usec_until(CLOCK_ERROR_USEC, copy->message->effect.from), copy->line->at};
+    for (const struct connection *c = client->first; c; c = c->next) {
+        struct span opening = {c->connect->at, usec_min(c->accepted_at, c->ended_at)};
+        bool has_ended_behind = c->deliveries.count > 0 && span_has(way, c->ended_at);
+        if (has_ended_behind ||
+            spans_meet((struct span){way.from, copy->message->effect.until}, opening))
             return true;
-    return copy != first_delivery_to(copy->message, client);
+    }
+    return copy != first_delivery_to(copy->message, client) || follows_will(copy);
 }
 
 static void check_repetition(struct model *m, const struct delivery *d,
