@@ -185,7 +185,7 @@ static void on_received(void *arg, const struct stores_exchange *exchange)
     broker_queue_meet(w, BROKER_NEED_EXCHANGE);
 }
 
-/* Never 0. The properties do not count, as a client may lower the Message Expiry Interval of a repetition. */
+/* Never 0. */
 static uint32_t content_hash_of(const struct codec_msg *msg)
 {
     return (uint32_t)hash_str(msg->payload, hash_str(msg->topic, CONTENT_SEED)) | 1u;
@@ -196,6 +196,7 @@ void broker_exchange_begin(struct broker_waiting *w, uint16_t packet_id)
     struct stores_session s = broker_inbox_of(w->conn);
     struct stores_packet packet = {.id = packet_id,
                                    .content = content_hash_of(w->msg),
+                                   .is_dup = w->is_dup,
                                    .patience = broker_admission_commit_patience(w)};
     if (w->is_retain)
         packet.writer = broker_retain_writer_of(w);

@@ -55,10 +55,13 @@ void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session 
     range_out_put(st->out, inbound_key(st, s, inbound->packet_id), buf_str(v));
 }
 
-/* A device loses its power before a PUBREL. After its restart, it counts its packets from 1 again. */
-static bool has_other_content(const struct inbox_inbound *inbound, uint64_t content)
+/* A device loses its power before a PUBREL. After its restart, it counts its packets from 1 again. But
+ * another one builds the payload of a repetition anew, with the present time [MQTT-4.3.3-10]. */
+static bool is_other_message(const struct inbox_inbound *inbound,
+                             const struct inbox_packet_command *f)
 {
-    return inbound->content != 0 && content != 0 && inbound->content != (uint32_t)content;
+    return !f->is_dup && inbound->content != 0 && f->content != 0 &&
+           inbound->content != (uint32_t)f->content;
 }
 
 /* Registers an inbound QoS 2 PUBLISH. A repeated packet identifier gets the same exchange number
@@ -75,7 +78,7 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
         return;
     }
     struct inbox_inbound *inbound = inbound_find(s, packet_id);
-    bool is_present = inbound != NULL && !has_other_content(inbound, f.content);
+    bool is_present = inbound != NULL && !is_other_message(inbound, &f);
     if (!is_present) {
         if (inbound == NULL)
             inbound = inbox_inbound_put(inbox_live_ensure(s), (uint16_t)packet_id, /*exchange=*/0);
