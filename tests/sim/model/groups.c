@@ -322,6 +322,24 @@ static bool may_be_overtaken(const struct model *m, const struct delivery *d)
     return d->line->qos == 2 && c->accepted_at > d->message->effect.from;
 }
 
+/* GUARANTEES, "Shared subscriptions": "If no connected member can take it, later messages pass it". */
+static bool may_lack_taker(const struct model *m, const struct group *g, const struct message *msg,
+                           usec_t until)
+{
+    struct span when = {msg->effect.from, until};
+    if (!is_too_large_for_a_member(g, msg))
+        return false;
+
+    array_each (sub, g->members) {
+        const struct connection *c = connection_at(sub->connection->client, when.from);
+        if (c && c->ended_at > until && sub->line->qos > 0 && span_covers(sub->certain, when) &&
+            c->accepted_at + MODEL_PROMPT_USEC < when.from && c->connect->size == 0 &&
+            !is_concerned(m, c->connect->node, when))
+            return false;
+    }
+    return true;
+}
+
 static void check_lanes(struct model *m, const struct group *g)
 {
     ARRAY(const struct delivery) firsts = {0};
@@ -336,7 +354,7 @@ static void check_lanes(struct model *m, const struct group *g)
             const struct message *early = d->message, *late = before->message;
             if (before->line > d->line || late->line <= early->line || before->line->qos == 0 ||
                 late->line->qos == 0 || late->connection != early->connection ||
-                may_be_overtaken(m, d))
+                may_be_overtaken(m, d) || may_lack_taker(m, g, early, before->line->at))
                 continue;
             const char *kind = early->send_count > 1 ? "order: repeated publish" : "order: group";
             if (is_too_large_for_a_member(g, early))
