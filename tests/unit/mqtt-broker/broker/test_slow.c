@@ -122,6 +122,15 @@ static bool is_backlogged_but_not_stuck(struct broker_conn *c)
     return c->deliver.is_backlogged;
 }
 
+/* The PUBACKs may all have been read before their messages were sent. In a deadlock they stay unread. */
+static bool acknowledge_while_backlogged(unsigned id)
+{
+    bool is_backlogged = is_backlogged_but_not_stuck(clients_conn[id]);
+    if (is_backlogged && !net_stream_has_unread(clients_conn[id]->stream))
+        acknowledge(id, 2000);
+    return is_backlogged;
+}
+
 /* Bridges subscribe to each other. The PUBACKs of each client are unread behind its own publishes,
  * while the other client waits for them. */
 START_TEST(publishers_that_subscribe_to_each_other_do_not_deadlock)
@@ -142,7 +151,7 @@ START_TEST(publishers_that_subscribe_to_each_other_do_not_deadlock)
         }
         acknowledge(id[k], 2000);
     }
-    FIXTURE_UNTIL(is_backlogged_but_not_stuck(c[0]) + is_backlogged_but_not_stuck(c[1]) == 0);
+    FIXTURE_UNTIL(acknowledge_while_backlogged(id[0]) + acknowledge_while_backlogged(id[1]) == 0);
     ck_assert_uint_eq(metric_sum(METRIC_DROP_OVERFLOW), 0);
 }
 END_TEST
