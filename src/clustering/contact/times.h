@@ -63,6 +63,9 @@ static_assert(CONTACT_SUSPICION_USEC + CONTACT_REFUTE_USEC < CONTACT_GOSSIP_USEC
 /* A publish waits for a complete index or another node, and longer while ranges have a quorum. */
 #define CONTACT_PUBLISH_USEC CONTACT_GOSSIP_USEC
 #define CONTACT_PUBLISH_GRACE_USEC (2 * CONTACT_PUBLISH_USEC)
+/* At a node of the majority, a CONNECT waits as long as a publish. It would be no faster at another one. */
+#define CONTACT_CONNECT_GRACE_USEC                                                                 \
+    (CONTACT_PUBLISH_USEC + CONTACT_PUBLISH_GRACE_USEC - CONTACT_CONNECT_USEC)
 /* A node that is cut off for longer than a restart of other nodes closes its clean sessions. */
 #define CONTACT_GIVE_UP_USEC (3 * CONTACT_GOSSIP_USEC)
 /* Then a node takes dead and unknown members for ended, even without a majority. */

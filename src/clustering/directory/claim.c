@@ -275,6 +275,11 @@ static void on_deadline(void *arg, usec_t now)
     struct directory_loop *d = arg;
     for (struct heap_node *n; (n = heap_top(&d->deadlines)) != NULL && n->at <= now;) {
         struct claim *claim = container_of(n, struct caller, due)->claim;
+        if (claim->state == CLAIM_ST_PENDING && now < directory_grace_end(d, claim->deadline)) {
+            heap_put(&d->deadlines, n, now + DIRECTORY_TICK_USEC); /* the grace may end early */
+            continue;
+        }
+
         if (claim->state == CLAIM_ST_PENDING)
             claim_send(d, claim, DIRECTORY_RELEASE);
         claim_complete(d, claim, OUTCOME_E_UNAVAILABLE, NULL);
@@ -444,6 +449,11 @@ usec_t directory_deadline(const struct directory_loop *d, uint64_t conn_id)
     const struct claim *claim = claim_find(d, conn_id);
     return claim != NULL ? claim->deadline
                          : usec_add(net_loop_now(d->net), d->directory->conf.connect_usec);
+}
+
+usec_t directory_grace_end(const struct directory_loop *d, usec_t deadline)
+{
+    return directory_was_absent(d) ? deadline : usec_add(deadline, d->directory->conf.grace_usec);
 }
 
 uint64_t directory_claim_number(struct directory_loop *d, uint64_t conn_id, uint64_t above)

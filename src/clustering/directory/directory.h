@@ -58,6 +58,7 @@ struct directory_conf {
     struct cluster_view **cluster_view; /* one per loop; NULL: no cluster */
     struct directory_host host;
     usec_t connect_usec; /* time from the start of a claim to the deadline of the CONNACK */
+    usec_t grace_usec;   /* from there to directory_grace_end */
 };
 
 struct directory *directory_new(const struct directory_conf *conf) must_use;
@@ -102,6 +103,10 @@ void directory_find(struct directory_loop *d, struct str tenant, struct str clie
 
 /* The deadline for the CONNACK of the client with this claim. */
 usec_t directory_deadline(const struct directory_loop *d, uint64_t conn_id);
+
+/* When a CONNECT with this deadline fails. That is later while this loop belongs to the majority: the leader of
+ * the session may lose packets, and the client would meet it through each other node too. */
+usec_t directory_grace_end(const struct directory_loop *d, usec_t deadline);
 
 /* The number of a claim, which is the fencing token for attaching to the inbox: a later claim of a
  * client has a higher number. The result exceeds `above`, a token that the inbox has already

@@ -62,7 +62,7 @@
 #define OUT_BYTES_MAX capacity("output of a client", 1 << 20, 2048)
 /* room for one packet and the rest of the input of a turn */
 #define KEEP_BYTES_MAX ((size_t)1 << 20)
-#define CONNECT_USEC_MAX (20 * USEC_SEC)      /* time until CONNECT must have arrived */
+#define CONNECT_USEC_MAX (60 * USEC_SEC)      /* time until CONNECT must have arrived */
 #define CONNECT_LEN_MAX ((uint32_t)512 << 10) /* room for a CONNECT with a will and a password */
 #define QUEUE_BYTES_MAX ((uint32_t)16 << 20)  /* messages queued for one clean session */
 

@@ -111,7 +111,7 @@ struct broker_listen_conf {
     const char *tenant;           /* NULL: "default" */
     struct auth_chain auth;
     const char *networks;    /* of its clients, for net_cidr_list_contains; NULL or empty: all */
-    usec_t connect_usec_max; /* time until CONNECT must have arrived; 0: 20 s */
+    usec_t connect_usec_max; /* time until CONNECT must have arrived; 0: 60 s */
     /* bytes that may wait for one client before deliveries to it stop; 0: 1 MiB */
     size_t out_bytes_max;
     /* limits for all clients of the listener together, in addition to those of the tenant */

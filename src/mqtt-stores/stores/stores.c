@@ -241,7 +241,8 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         .loop_count = conf->loop_count,
         .cluster_view = conf->cluster_view,
         .host = {conf->host.arg, conf->host.disconnect, conf->host.is_closed_by_client},
-        .connect_usec = s->conf.connect_usec});
+        .connect_usec = s->conf.connect_usec,
+        .grace_usec = conf->connect_usec == 0 ? CONTACT_CONNECT_GRACE_USEC : 0});
     s->client = mem_new(conf->loop_count * sizeof *s->client);
     for (unsigned i = 0; i < conf->loop_count; i++) {
         struct stores_client *c = &s->client[i];

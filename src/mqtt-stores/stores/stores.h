@@ -162,7 +162,7 @@ struct stores_conf {
     const struct log *log;
     unsigned dist_voter_count, inbox_voter_count, retain_voter_count; /* 0: 3 */
     usec_t timeout_usec; /* timeout of one operation; 0: 5 s */
-    usec_t connect_usec; /* timeout of a claim and of what a client waits for after it; 0: 9 s */
+    usec_t connect_usec; /* timeout of a claim and of what follows it; 0: 9 s, and a grace */
     unsigned durability; /* enum kv_durability for all three stores */
     struct stores_memory (*measure_memory)(void *arg); /* on any loop; may be NULL */
     void *measure_arg;

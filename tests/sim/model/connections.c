@@ -113,21 +113,26 @@ static usec_t last_progress(const struct model *m, const struct connection *c,
     return at;
 }
 
-/* LIMITS, "Links that fail": a CONNECT is closed "if the messages of the earlier one take more than 9 seconds". */
-static bool is_behind_backlog(const struct model *m, const struct connection *c)
+/* GUARANTEES, "The rule": the next connection of a client "comes behind" what the node has received. Returns
+ * until when the node was busy with that, or else the time of the CONNECT. */
+static usec_t backlog_end(const struct model *m, const struct connection *c)
 {
-    usec_t due_at = c->connect->at + PREVIOUS_USEC_MAX;
-    if (c->session || c->ended_at <= due_at)
-        return false;
-
+    struct span wait = {c->connect->at, usec_min(c->accepted_at, c->ended_at)};
+    usec_t at = wait.from;
     for (const struct connection *early = c->previous; early; early = early->previous) {
-        if (may_be_cut_short(early) ||
-            last_progress(m, early, c->connect, life_of(c)) + ANSWER_USEC_MAX > due_at)
-            return true;
+        at = usec_max(at, last_progress(m, early, c->connect, wait));
         if (early->session)
             break;
     }
-    return false;
+    return at;
+}
+
+/* LIMITS, "How long a publish waits": a CONNECT waits 30 seconds for "the last messages of its client's previous
+ * connection". */
+static bool is_behind_backlog(const struct model *m, const struct connection *c)
+{
+    usec_t due_at = c->connect->at + ANSWER_USEC_MAX_IN_FAILURE;
+    return !c->session && c->ended_at >= due_at && backlog_end(m, c) + ANSWER_USEC_MAX > due_at;
 }
 
 static void check_end(struct model *m, const struct connection *c)
@@ -179,12 +184,6 @@ static void check_end(struct model *m, const struct connection *c)
         special = "disconnected: another node fails, after its own";
     if (!c->session && has_just_recovered(m, c->ended_at))
         special = "refused: another node returns";
-    if (!c->session && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX &&
-        !cured_fault(m, c->connect->node, life_of(c)))
-        special = "refused: after nine seconds, another node fails";
-    if (!c->session && c->previous && c->ended_at > c->connect->at + PREVIOUS_USEC_MAX &&
-        (is_healthy(m, end) || has_open_requests(c->previous)))
-        special = "refused: behind its previous connection";
     model_report(m, c->ended_at,
                  special ? special
                          : circumstances(m, c->session ? "disconnected" : "refused", end, kind),
@@ -277,8 +276,10 @@ void check_connections(struct model *m)
         bool is_free =
             cured_fault(m, c->connect->node, (struct span){c->connect->at, c->accepted_at}) &&
             !may_wait_for_previous(m, c, life_of(c));
-        usec_t grace = c->previous && !is_free ? PREVIOUS_USEC_MAX : 0;
-        check_wait(m, c, c->connect, (struct span){c->connect->at + grace, c->accepted_at});
+        usec_t turn = c->connect->at;
+        if (c->previous && !is_free)
+            turn = usec_max(turn + PREVIOUS_USEC_MAX, backlog_end(m, c));
+        check_wait(m, c, c->connect, (struct span){turn, c->accepted_at});
 
         usec_t before_at = c->accepted_at;
         array_each (r, c->requests) {

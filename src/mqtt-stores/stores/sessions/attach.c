@@ -83,10 +83,29 @@ void stores_attach_abandon(struct stores_client *c, struct str tenant, struct st
         live->is_abandoned = true;
 }
 
+/* A client that is attached, and waits only for wills, gets its CONNACK at the deadline. */
+static usec_t last_moment(const struct attach *attach)
+{
+    if (attach->first_reply.n > 0)
+        return attach->deadline;
+    return directory_grace_end(attach->op.client->directory, attach->deadline);
+}
+
+static bool has_time(const struct attach *attach)
+{
+    return net_loop_now(attach->op.client->net) < last_moment(attach);
+}
+
 static usec_t attempt_deadline(const struct attach *attach)
 {
     return usec_min(usec_add(net_loop_now(attach->op.client->net), CONTACT_ATTACH_USEC),
-                    attach->deadline);
+                    last_moment(attach));
+}
+
+/* For a request that goes to the next leader by itself. The grace may end at any time. */
+static usec_t patient_deadline(const struct attach *attach)
+{
+    return usec_max(attach->deadline, attempt_deadline(attach));
 }
 
 /* Sends the attach command with the fencing token of the connection's claim. The token is higher
@@ -234,7 +253,7 @@ static void send_barrier(struct attach *attach)
     attach->step = STEP_BARRIER;
     attach->op.is_at_most_once = false;
     attach->op.is_query = false;
-    attach->op.deadline = attach->deadline;
+    attach->op.deadline = patient_deadline(attach);
     attach->op.bytes.n = 0;
     inbox_command_will_done(&attach->op.bytes, attach->tenant, attach->client,
                             /*will_id=*/0); /* no will has number 0, so the command has no effect */
@@ -280,7 +299,7 @@ static void on_turn(struct stores_op *op)
 {
     struct attach *attach = container_of(op, struct attach, op);
     bool is_current = is_connection_current(attach);
-    if (is_current && net_loop_now(op->client->net) < attach->deadline) {
+    if (is_current && has_time(attach)) {
         send_attach(attach, 0);
         return;
     }
@@ -300,8 +319,7 @@ static void on_attach_reply(struct attach *attach, enum outcome outcome,
     } else if (outcome == OUTCOME_E_UNKNOWN) {
         send_barrier(attach);
     } else if ((outcome_is_unavailable(outcome) || outcome == OUTCOME_E_FULL) &&
-               is_connection_current(attach) &&
-               net_loop_now(attach->op.client->net) < attach->deadline) {
+               is_connection_current(attach) && has_time(attach)) {
         attach->op.deadline = attempt_deadline(attach);
         stores_op_send_again(&attach->op);
     } else {
@@ -328,8 +346,7 @@ static void undo_attach(struct attach *attach, enum outcome outcome,
 /* Tells whether to repeat a barrier or query that failed: another leader will answer. */
 static bool must_repeat(const struct attach *attach, enum outcome outcome)
 {
-    return outcome != OUTCOME_OK && outcome != OUTCOME_E_STOPPED &&
-           net_loop_now(attach->op.client->net) < attach->deadline;
+    return outcome != OUTCOME_OK && outcome != OUTCOME_E_STOPPED && has_time(attach);
 }
 
 /* Handles the reply to the query whether this connection is attached, or a barrier that has finally
@@ -382,7 +399,7 @@ static void send_owner_query(struct attach *attach)
 {
     attach->step = STEP_OWNER;
     attach->op.is_query = true;
-    attach->op.deadline = attach->deadline;
+    attach->op.deadline = patient_deadline(attach);
     inbox_query_brief_state(&attach->op.bytes, attach->tenant, attach->client);
     stores_op_send(&attach->op);
 }
@@ -392,6 +409,7 @@ static void on_owner_reply(struct attach *attach, enum outcome outcome, const st
 {
     struct stores_client *c = attach->op.client;
     struct inbox_state state;
+    attach->op.deadline = patient_deadline(attach);
     if (outcome == OUTCOME_OK && !inbox_reply_state(kv->bytes, &state))
         attach_fail(attach, OUTCOME_E_INVALID);
     else if (!is_connection_current(attach))

@@ -35,13 +35,19 @@ static void on_session_deleted(void *arg, enum outcome outcome)
 {
     struct clear *clear = arg;
     (void)outcome;
+    clear->op.deadline = usec_add(net_loop_now(clear->op.client->net), CONTACT_ATTACH_USEC);
     stores_op_send_again(&clear->op);
+}
+
+static usec_t last_moment(const struct clear *clear)
+{
+    return directory_grace_end(clear->op.client->directory, clear->deadline);
 }
 
 static void query_again(struct clear *clear, bool allows_stale_read, usec_t until)
 {
     clear->op.read = allows_stale_read ? KV_READ_STALE : KV_READ_LINEAR;
-    clear->op.deadline = until < clear->deadline ? until : clear->deadline;
+    clear->op.deadline = usec_min(until, last_moment(clear));
     stores_op_send_again(&clear->op);
 }
 
@@ -71,7 +77,7 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
         clear_end(clear, state.has_wills ? OUTCOME_E_EXISTS : OUTCOME_OK);
     else if (is_of_later_connection(clear, &state))
         clear_end(clear, OUTCOME_E_CONFLICT);
-    else if (now >= clear->deadline)
+    else if (now >= last_moment(clear))
         clear_end(clear, outcome != OUTCOME_OK ? outcome : OUTCOME_E_UNAVAILABLE);
     else if (!has_state && op->read != KV_READ_STALE)
         query_again(clear, true, usec_add(now, USEC_SEC));
@@ -80,7 +86,7 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
               * published */
              has_no_session ||
              stores_attach_awaits_detach(op->client, &state, &clear->detach_until))
-        query_again(clear, false, clear->deadline);
+        query_again(clear, false, usec_max(clear->deadline, now + CONTACT_ATTACH_USEC));
     else
         stores_delete_for_clean_start(op->client,
                                       &(struct stores_session){clear->tenant, clear->client,
