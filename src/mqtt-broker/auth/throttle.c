@@ -40,7 +40,7 @@ struct rule {
 
 static const struct rule client_rule = {USEC_SEC, 10 * USEC_SEC},
                          address_rule = {USEC_SEC / 5, 20 * USEC_SEC},
-                         user_rule = {USEC_SEC, 20 * USEC_SEC},
+                         failed_address_rule = {.burst = 0}, user_rule = {USEC_SEC, 20 * USEC_SEC},
                          lost_conn_rule = {3 * USEC_SEC, 60 * USEC_SEC},
                          clean_disconnect_rule = {USEC_SEC / 10, 60 * USEC_SEC};
 
@@ -142,23 +142,47 @@ static uint64_t address_key(const struct auth_throttle *t, const struct net_addr
 
 /* ---- logins ---- */
 
+static void turns_refund(struct auth_throttle *t, const struct auth_throttle_login *login,
+                         usec_t now)
+{
+    if (login->has_client_turn)
+        turn_refund(t, login->client, &client_rule, now);
+    if (login->has_guess_turn)
+        turn_refund(t, login->guess, &client_rule, now);
+    if (login->has_address_turn)
+        turn_refund(t, login->address, &address_rule, now);
+}
+
 /* A known client waits for its own failures only. Other clients also wait for those of their
- * address and user name. */
+ * address. */
 usec_t auth_throttle_login_begin(struct auth_throttle *t, struct auth_throttle_login *login,
                                  const struct auth_throttle_client *who, usec_t now)
 {
     uint64_t address = address_key(t, who->address), user = key_of(t, 2, who->user);
     *login = (struct auth_throttle_login){.address = address, .user = who->user.n ? user : 0};
     login->client = key_of(t, address ^ user, who->client_id);
-    login->guess = key_of(t, login->client, who->secret);
+    login->guess = key_of(t, who->secret.n > 0 ? ~(address ^ user) : login->client, who->secret);
     usec_t wait = turn_reserve(t, login->client, &client_rule, &login->has_client_turn, now);
     if (wait == AUTH_THROTTLE_REFUSE || time_ahead(&t->known, login->client, now) > 0)
         return wait;
+
+    /* A sketch takes a random client identifier for each attempt with its old password. */
+    if (wait == 0)
+        wait = turn_reserve(t, login->guess, &client_rule, &login->has_guess_turn, now);
+    if (wait == AUTH_THROTTLE_REFUSE)
+        return wait;
+
+    /* A fleet shares its user name. Guesses from elsewhere must not delay it. */
+    bool has_failed = time_ahead(&t->debts, login->client, now) > 0 ||
+                      wait_of(t, login->address, &failed_address_rule, now) > 0;
+    if (has_failed)
+        wait = usec_max(wait, wait_of(t, login->user, &user_rule, now));
+
     usec_t address_wait =
         turn_reserve(t, login->address, &address_rule, &login->has_address_turn, now);
-    if (address_wait == AUTH_THROTTLE_REFUSE && login->has_client_turn)
-        turn_refund(t, login->client, &client_rule, now);
-    return usec_max(usec_max(wait, address_wait), wait_of(t, login->user, &user_rule, now));
+    if (address_wait == AUTH_THROTTLE_REFUSE)
+        turns_refund(t, login, now);
+    return usec_max(wait, address_wait);
 }
 
 /* Charges a failure to the client, unless its reserved turn has paid for it. The address and the
@@ -168,6 +192,8 @@ static void charge_failed_login(struct auth_throttle *t, const struct auth_throt
 {
     if (!login->has_client_turn)
         charge(t, login->client, &client_rule, now);
+    if (!login->has_guess_turn)
+        charge(t, login->guess, &client_rule, now);
     if (time_ahead(&t->known, login->guess, now) > 0)
         return;
     row_put(&t->known, login->guess, now + GUESS_USEC);
@@ -186,12 +212,13 @@ void auth_throttle_login_end(struct auth_throttle *t, const struct auth_throttle
         charge_failed_login(t, login, now);
         return;
     }
-    if (login->has_client_turn)
-        turn_refund(t, login->client, &client_rule, now);
-    if (login->has_address_turn)
-        turn_refund(t, login->address, &address_rule, now);
-    if (result == AUTH_THROTTLE_SUCCEEDED)
-        row_put(&t->known, login->client, now + KNOWN_USEC);
+    turns_refund(t, login, now);
+    if (result != AUTH_THROTTLE_SUCCEEDED)
+        return;
+
+    row_put(&t->known, login->client, now + KNOWN_USEC);
+    if (time_ahead(&t->debts, login->guess, now) > 0) /* the operator has restored the password */
+        row_put(&t->debts, login->guess, now);
 }
 
 /* ---- reconnects ---- */
@@ -204,7 +231,8 @@ static uint64_t client_key(const struct auth_throttle *t, struct str tenant, str
 usec_t auth_throttle_reconnect(struct auth_throttle *t, struct str tenant, struct str client_id,
                                usec_t now)
 {
-    return wait_of(t, client_key(t, tenant, client_id), &lost_conn_rule, now);
+    return usec_min(wait_of(t, client_key(t, tenant, client_id), &lost_conn_rule, now),
+                    AUTH_THROTTLE_RECONNECT_WAIT_MAX);
 }
 
 void auth_throttle_disconnected(struct auth_throttle *t, struct str tenant, struct str client_id,

@@ -5,9 +5,10 @@
  * | what is counted | without a wait | then |
  * |---|---|---|
  * | failures of one client (address, user name, client identifier) | 10 | one a second |
+ * | failures with one address, user name and password | 10 | one a second |
  * | different failures of one address | 100 | five a second |
- * | different failures of one user name, from all addresses | 20 | logins wait |
- * | lost connections of one client identifier | 20 | one in three seconds |
+ * | different failures of one user name, from all addresses | 20 | logins of an address or client that has just failed wait |
+ * | lost connections of one client identifier | 20, or one in three seconds | half a second |
  *
  * A client that has logged in during the last day is known, and waits for its own failures only. So
  * other clients cannot lock it out, unless they use its address, user name and client identifier. The same
@@ -26,6 +27,8 @@
 #include "net/address.h"
 
 #define AUTH_THROTTLE_WAIT_MAX (5 * USEC_SEC)
+#define AUTH_THROTTLE_RECONNECT_WAIT_MAX                                                           \
+    (USEC_SEC / 2)                      /* firmware waits a second for its CONNACK */
 #define AUTH_THROTTLE_REFUSE USEC_NEVER /* too many logins of this client or address wait already */
 
 /* One for all event loops. Every function may be called on any thread. */
@@ -37,7 +40,7 @@ struct auth_throttle *auth_throttle_free(struct auth_throttle *t);
 /* One login, from its CONNECT to its CONNACK. */
 struct auth_throttle_login {
     uint64_t client, address, user, guess; /* hashes; 0: not counted */
-    bool has_client_turn, has_address_turn;
+    bool has_client_turn, has_guess_turn, has_address_turn;
 };
 
 struct auth_throttle_client {

@@ -80,16 +80,17 @@ START_TEST(failed_logins_delay_only_their_address)
 }
 END_TEST
 
-START_TEST(guessed_user_is_delayed_but_not_refused)
+START_TEST(guessed_user_delays_only_the_addresses_that_fail)
 {
     char address[32];
     for (int i = 0; i < 1000; i++) {
         snprintf(address, sizeof address, "198.51.%d.%d", i / 250, i % 250);
         ck_assert_int_eq(guess_passwords(address, "ann", 1), 1);
     }
-    usec_t wait = valid_login("192.0.2.1", "ann", "new");
+    ck_assert(valid_login("192.0.2.1", "ann", "new") == 0);
+    usec_t wait = valid_login(address, "ann", "new");
     ck_assert(wait > 4 * USEC_SEC && wait <= AUTH_THROTTLE_WAIT_MAX);
-    ck_assert(valid_login("192.0.2.1", "ann", "new") == 0); /* the client is known now */
+    ck_assert(valid_login(address, "ann", "new") == 0); /* the client is known now */
     ck_assert(valid_login("192.0.2.1", "bob", "new") == 0);
 }
 END_TEST
@@ -98,12 +99,15 @@ END_TEST
 START_TEST(failed_logins_do_not_delay_other_clients_of_the_address)
 {
     char client[32];
+    int attempt_count = 0, hashed_count = 0;
     for (; now < 1300 * USEC_SEC; now += USEC_SEC)
-        for (int i = 0; i < 50; i++) {
-            snprintf(client, sizeof client, "old%d", i);
-            usec_t wait = try_login("192.0.2.1", "fleet", client, "old", AUTH_THROTTLE_FAILED);
-            ck_assert(wait <= USEC_SEC || now < 1010 * USEC_SEC);
+        for (int i = 0; i < 50; i++) { /* each attempt has a new client identifier */
+            snprintf(client, sizeof client, "old%d", attempt_count++);
+            hashed_count += try_login("192.0.2.1", "fleet", client, "old", AUTH_THROTTLE_FAILED) !=
+                            AUTH_THROTTLE_REFUSE;
         }
+    ck_assert_int_le(hashed_count, 300 + 20);
+
     for (int i = 0; i < 5000; i++) {
         snprintf(client, sizeof client, "new%d", i);
         ck_assert(valid_login("192.0.2.1", "fleet", client) == 0);
@@ -163,8 +167,8 @@ START_TEST(devices_with_the_same_client_identifier_are_delayed)
         now += auth_throttle_reconnect(throttle, STR("default"), STR("twin"), now);
         auth_throttle_disconnected(throttle, STR("default"), STR("twin"), true, now);
     }
-    ck_assert_int_le(connects, 600 / 3 + 25);
-    ck_assert(auth_throttle_reconnect(throttle, STR("default"), STR("twin"), now) > 0);
+    ck_assert_int_le(connects, 600 + 25);
+    ck_assert(auth_throttle_reconnect(throttle, STR("default"), STR("twin"), now) == USEC_SEC / 2);
     ck_assert(auth_throttle_reconnect(throttle, STR("default"), STR("other"), now) == 0);
     ck_assert(auth_throttle_reconnect(throttle, STR("other"), STR("twin"), now) == 0);
     ck_assert(auth_throttle_reconnect(throttle, STR("default"), STR("twin"), now + 6 * USEC_SEC) ==
@@ -201,7 +205,7 @@ Suite *suite_throttle(void)
     tcase_add_checked_fixture(tc, setup, teardown);
     tcase_set_timeout(tc, 60);
     tcase_add_test(tc, failed_logins_delay_only_their_address);
-    tcase_add_test(tc, guessed_user_is_delayed_but_not_refused);
+    tcase_add_test(tc, guessed_user_delays_only_the_addresses_that_fail);
     tcase_add_test(tc, failed_logins_do_not_delay_other_clients_of_the_address);
     tcase_add_test(tc, known_client_can_log_in_after_failures);
     tcase_add_test(tc, address_prefixes_for_throttling);
