@@ -19,7 +19,9 @@ make_pair() {
     [ ${#names[@]} -gt 0 ] || fail 64 "--self-signed needs a --name that clients use for this host"
     for n in "${names[@]}"; do
         [[ $n =~ ^[A-Za-z0-9.:*-]+$ ]] || fail 64 "--name is \"$n\", which is neither a name nor an address"
-        if is_numeric "$n"; then san=$san,IP:$n; else san=$san,DNS:$n; fi
+        # Mbed TLS 2 and BearSSL look for the address that a device has dialled among the DNS names.
+        san=$san,DNS:$n
+        if is_numeric "$n"; then san=$san,IP:$n; fi
     done
     mkdir -p "$work"
     new_key | write "$work/key"
