@@ -70,6 +70,8 @@ struct net_stream_limits {
     size_t unused_bytes_max;
     uint64_t read_bytes_per_sec; /* limit for the input; 0: none */
     usec_t handshake_usec_max;   /* limit for the handshakes of TLS and WebSocket; 0: 10 s */
+    /* A TLS record joins the messages of ops->message_len only up to this length; 0: no limit. */
+    size_t tls_record_bytes;
     /* Charged for buffers that live longer than a turn: output that the kernel did not accept, and
      * unused input.  May be NULL.  Must live longer than the owner of the stream (net_stream_detach
      * ends the charge). */
@@ -176,6 +178,8 @@ void net_stream_close(struct net_stream *s);
 /* As net_stream_close, but ends the stream only after delay_usec, to slow down clients that
  * reconnect at once. */
 void net_stream_close_later(struct net_stream *s, usec_t delay_usec);
+/* The same with a reset of TCP at the end. */
+void net_stream_abort_later(struct net_stream *s, usec_t delay_usec);
 
 /* Ends the stream without writing the remaining output; the peer gets a reset.  closed() follows in
  * this turn, or in the next one when the output was just being written. */
@@ -217,6 +221,8 @@ uint64_t net_stream_written_total(const struct net_stream *s);
  * With a proxy in between, this only proves that the proxy has the bytes. */
 uint64_t net_stream_sent_position(const struct net_stream *s);
 bool net_stream_is_acked(const struct net_stream *s, uint64_t position);
+/* Tells whether the peer may have acknowledged none of the output. */
+bool net_stream_has_got_nothing(const struct net_stream *s);
 /* A number that grows while the peer reads. */
 uint64_t net_stream_acked_position(const struct net_stream *s);
 
@@ -244,5 +250,7 @@ struct net_stream_identity {
     uint8_t sha256[32];            /* of the certificate */
 };
 bool net_stream_identity(struct net_stream *s, struct net_stream_identity *out);
+/* The identity of the pre-shared key that the peer has proven; empty: none. */
+struct str net_stream_psk_identity(const struct net_stream *s);
 /* True when the certificate has been revoked since the handshake. */
 bool net_stream_is_revoked(const struct net_stream *s);

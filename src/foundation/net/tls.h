@@ -37,6 +37,9 @@ struct net_tls_conf {
     /* PEM file; NULL: the CA certificates of the system (client), or none (server) */
     const char *ca_file;
     const char *crl_file; /* PEM, may be NULL */
+    /* Server: lines IDENTITY:KEY; may be NULL.  With it, cert_file may be NULL, and no session is resumed. */
+    const char *psk_file;
+    const char *psk_hint; /* for clients of TLS 1.2, at most NET_TLS_PSK_HINT_MAX; may be NULL */
     enum net_tls_verify verify;
     bool is_mutual;                  /* peers verify our certificate with the same CAs */
     const char *own_name, *own_uri;  /* that they expect in it; both or none */
@@ -49,6 +52,7 @@ struct net_tls_conf {
 };
 
 #define NET_TLS_ERROR_MAX 512
+#define NET_TLS_PSK_HINT_MAX 128
 
 /* Reads the files and copies the strings.  Returns 0, or -EINVAL, -ENOENT or -EACCES with one
  * sentence in out_error. */

@@ -31,6 +31,14 @@ enum net_tls_link_failure net_tls_link_failure(const struct net_tls_link *k);
 must_use ssize_t net_tls_link_read(struct net_tls_link *k, void *p, size_t cap);
 must_use ssize_t net_tls_link_write(struct net_tls_link *k, const void *p, size_t n);
 
+/* Returns the length of the message that begins at p, or 0 if n bytes do not tell it. */
+typedef size_t net_tls_message_len(const uint8_t *p, size_t n);
+#define NET_TLS_MESSAGE_HEAD_MAX ((size_t)16) /* so many bytes tell it */
+
+/* From now on, a record joins messages only up to bytes_max (records.c).  The next write begins a message. */
+void net_tls_link_limit_records(struct net_tls_link *k, net_tls_message_len *message_len,
+                                size_t bytes_max);
+
 /* The minimum length of the next write, with the same bytes: a blocked write has begun a record. */
 size_t net_tls_link_retry_len(const struct net_tls_link *k);
 
@@ -43,6 +51,7 @@ bool net_tls_link_has_received(const struct net_tls_link *k);
 /* Static text; "" while there is no error. */
 const char *net_tls_link_error(const struct net_tls_link *k);
 bool net_tls_link_identity(struct net_tls_link *k, struct net_stream_identity *out);
+struct str net_tls_link_psk_identity(const struct net_tls_link *k);
 bool net_tls_link_is_revoked(const struct net_tls_link *k);
 
 /* True when bytes, or the end of the connection, are buffered that the kernel will not report. */

@@ -241,6 +241,10 @@ static void on_timer(void *arg, usec_t now)
     case NET_STREAM_CLOSING:
         if (s->extra->is_close_delayed) {
             s->extra->is_close_delayed = false;
+            if (s->extra->is_reset) {
+                net_stream_abort(s);
+                break;
+            }
             net_stream_set_timer(s, usec_add(s->loop->now, CLOSE_USEC_MAX));
             if (net_stream_out_len(s) == 0)
                 net_stream_all_written(s);
@@ -562,6 +566,13 @@ void net_stream_handle_events(struct net_stream *s, short what)
     }
 }
 
+static void limit_tls_records(struct net_stream *s)
+{
+    if (s->tls && s->limits && s->limits->tls_record_bytes && s->ops)
+        net_tls_link_limit_records(s->tls, s->ws ? net_ws_server_frame_len : s->ops->message_len,
+                                   s->limits->tls_record_bytes);
+}
+
 /* All handshakes are complete: passes an accepted stream to the listener, or calls opened(). */
 static void enter_open_stage(struct net_stream *s)
 {
@@ -573,6 +584,7 @@ static void enter_open_stage(struct net_stream *s)
     if (s->is_accepted) {
         list_del(&s->flush);
         net_listener_opened(s);
+        limit_tls_records(s);
         if (!s->ops && s->stage == NET_STREAM_OPEN)
             net_stream_close(s);
     } else {
@@ -675,7 +687,7 @@ static void begin_close(struct net_stream *s, usec_t delay_usec)
         net_stream_end(s, NET_STREAM_END_CLOSED, 0);
         return;
     }
-    if (s->ws)
+    if (s->ws && !(s->extra && s->extra->is_reset))
         ws_send_close(s);
     if (s->listener)
         net_listener_uncount(s);
@@ -699,6 +711,14 @@ void net_stream_close(struct net_stream *s)
 
 void net_stream_close_later(struct net_stream *s, usec_t delay_usec)
 {
+    begin_close(s, delay_usec);
+}
+
+void net_stream_abort_later(struct net_stream *s, usec_t delay_usec)
+{
+    must(delay_usec > 0);
+    if (s->stage == NET_STREAM_OPEN)
+        net_stream_extra(s)->is_reset = true;
     begin_close(s, delay_usec);
 }
 

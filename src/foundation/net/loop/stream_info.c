@@ -88,6 +88,13 @@ bool net_stream_is_acked(const struct net_stream *s, uint64_t position)
     return unacked == 0 || (acked > 0 && acked >= position);
 }
 
+/* With TLS, the socket has more bytes than the owner has written. */
+bool net_stream_has_got_nothing(const struct net_stream *s)
+{
+    uint64_t acked;
+    return unacked_bytes(s, &acked) >= s->written_total;
+}
+
 int net_stream_error(const struct net_stream *s)
 {
     return s->err;
@@ -107,6 +114,11 @@ const char *net_stream_error_text(const struct net_stream *s)
 bool net_stream_identity(struct net_stream *s, struct net_stream_identity *out)
 {
     return s->tls && net_tls_link_identity(s->tls, out);
+}
+
+struct str net_stream_psk_identity(const struct net_stream *s)
+{
+    return s->tls ? net_tls_link_psk_identity(s->tls) : STR("");
 }
 
 bool net_stream_is_revoked(const struct net_stream *s)

@@ -286,8 +286,8 @@ static size_t write_len(const struct net_stream *s)
     size_t limit = s->extra && s->stage == NET_STREAM_OPEN ? s->extra->write_rate / 4 : 0;
     if (likely(limit == 0))
         return n;
-    if (s->tls && net_tls_link_retry_len(s->tls) > limit)
-        limit = net_tls_link_retry_len(s->tls);
+    if (s->tls)
+        limit = usec_max(limit, usec_max(net_tls_link_retry_len(s->tls), NET_TLS_MESSAGE_HEAD_MAX));
     return limit < n ? limit : n;
 }
 

@@ -62,6 +62,7 @@ struct net_stream_extra {
     uint64_t write_rate;                        /* bytes per second; 0: no limit */
     usec_t write_clock;        /* the rate limit allows writing again at this time */
     bool is_close_delayed;     /* the delay of net_stream_close_later is running */
+    bool is_reset;             /* it ends with net_stream_abort */
     struct buf head;           /* received part of the PROXY header or the WebSocket handshake */
     bool has_unexpected_proxy; /* it has begun with a PROXY header that it may not send */
     const char *refusal;       /* why the handshake failed, when errno is not precise enough */

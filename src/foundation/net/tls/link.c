@@ -16,6 +16,8 @@
 
 #include "base/mem.h"
 #include "net/loop.h"
+#include "net/tls/psk_priv.h"
+#include "net/tls/records_priv.h"
 #include "net/tls/tls_priv.h"
 
 #define TEXT_MAX 512
@@ -29,13 +31,18 @@ struct identity {
 #define RECORD_LAYER_FAILURE 313 /* SSL_R_RECORD_LAYER_FAILURE, from OpenSSL 3.2 on */
 
 #define READ_RECORDS_MAX 512u
+/* The content of a full record in many short ones, with their headers and tags. */
+#define BATCH_BYTES (NET_TLS_RECORD_MAX * 3 / 2)
 
 struct net_tls_link {
     SSL *ssl;
     struct net_tls *tls;
     const char *error;
     struct identity *identity; /* NULL until net_tls_link_identity needs it */
-    size_t retry_len;          /* length of the record that a blocked write has begun */
+    struct net_tls_records records;
+    /* Bytes that have their place in a record, but do not count as written yet. */
+    size_t retry_len;
+    BIO *batch; /* has these records, if they are several; it lies in front of the socket */
     enum net_tls_link_failure failure;
     bool has_ended; /* the last read found the end of the connection: return end_result next */
     int end_result;
@@ -129,6 +136,8 @@ static int result_of(struct net_tls_link *k, int r, unsigned *out_events)
         k->failure = NET_TLS_LINK_CERTIFICATE;
     else if (ERR_GET_REASON(last) == SSL_R_HTTP_REQUEST)
         k->failure = NET_TLS_LINK_HTTP;
+    if (!k->error[0] && !SSL_is_init_finished(k->ssl) && net_tls_psk_is_unknown(k->ssl))
+        k->error = "pskFile has no key for its identity";
     if (!k->error[0])
         k->error = verify != X509_V_OK ? X509_verify_cert_error_string(verify)
                    : reason            ? reason
@@ -187,19 +196,79 @@ ssize_t net_tls_link_read(struct net_tls_link *k, void *p, size_t cap)
     return (ssize_t)n;
 }
 
-ssize_t net_tls_link_write(struct net_tls_link *k, const void *p, size_t n)
+void net_tls_link_limit_records(struct net_tls_link *k, net_tls_message_len *message_len,
+                                size_t bytes_max)
+{
+    if (bytes_max < NET_TLS_RECORD_MAX)
+        k->records = (struct net_tls_records){message_len, .joined_bytes_max = (uint32_t)bytes_max};
+}
+
+/* Writes one record.  It is shorter than n if the peer has negotiated that. */
+static ssize_t record_write(struct net_tls_link *k, const void *p, size_t n)
 {
     size_t written;
     clear_errors();
     int r = SSL_write_ex(k->ssl, p, n, &written);
-    if (r == 1) {
-        k->retry_len = 0;
+    if (r == 1)
         return (ssize_t)written;
-    }
+
     r = result_of(k, r, NULL);
-    if (r == -EAGAIN)
-        k->retry_len = n < NET_TLS_RECORD_MAX ? n : NET_TLS_RECORD_MAX;
     return r ? r : -EPIPE;
+}
+
+/* A system call for each short record would cost more than all other work on its messages. */
+static void batch_begin(struct net_tls_link *k)
+{
+    BIO *socket = SSL_get_wbio(k->ssl);
+    k->batch = BIO_new(BIO_f_buffer());
+    must(k->batch != NULL && BIO_set_write_buffer_size(k->batch, (long)BATCH_BYTES) == 1);
+    must(BIO_up_ref(socket) == 1);
+    SSL_set0_wbio(k->ssl, BIO_push(k->batch, socket));
+}
+
+/* Encrypts the record at p, which has retry_len bytes, and those behind it.  Returns 0 or -errno. */
+static int batch_fill(struct net_tls_link *k, const uint8_t *p, size_t n)
+{
+    for (size_t at = 0; at < k->retry_len;) {
+        ssize_t r = record_write(k, p + at, k->retry_len - at);
+        if (r < 0)
+            return r == -EAGAIN ? -ENOBUFS : (int)r;
+
+        at += (size_t)r;
+        if (at == k->retry_len && at < n)
+            k->retry_len += net_tls_records_next(&k->records, p + at, n - at, /*may_split=*/false);
+    }
+    return 0;
+}
+
+static ssize_t batch_send(struct net_tls_link *k)
+{
+    errno = 0;
+    if (BIO_flush(k->batch) <= 0)
+        return BIO_should_retry(k->batch) ? -EAGAIN : errno != 0 ? -errno : -EPIPE;
+
+    SSL_set0_wbio(k->ssl, BIO_pop(k->batch));
+    k->batch = NULL;
+    return (ssize_t)k->retry_len;
+}
+
+ssize_t net_tls_link_write(struct net_tls_link *k, const void *p, size_t n)
+{
+    n = usec_min(n, NET_TLS_RECORD_MAX);
+    if (k->retry_len == 0) {
+        k->retry_len = net_tls_records_next(&k->records, p, n, /*may_split=*/true);
+        if (k->retry_len < n) {
+            batch_begin(k);
+            int r = batch_fill(k, p, n);
+            if (r != 0)
+                return r;
+        }
+    }
+
+    ssize_t r = k->batch != NULL ? batch_send(k) : record_write(k, p, k->retry_len);
+    if (r > 0)
+        k->retry_len -= (size_t)r;
+    return r;
 }
 
 size_t net_tls_link_retry_len(const struct net_tls_link *k)
@@ -313,7 +382,13 @@ bool net_tls_link_identity(struct net_tls_link *k, struct net_stream_identity *o
     return true;
 }
 
+struct str net_tls_link_psk_identity(const struct net_tls_link *k)
+{
+    return net_tls_psk_identity(k->ssl);
+}
+
 bool net_tls_link_is_revoked(const struct net_tls_link *k)
 {
-    return net_tls_is_revoked(k->tls, net_tls_resume_chain(k->ssl));
+    return net_tls_is_revoked(k->tls, net_tls_resume_chain(k->ssl)) ||
+           net_tls_psk_is_revoked(k->tls, k->ssl);
 }

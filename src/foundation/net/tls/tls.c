@@ -24,12 +24,14 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "net/tls/check_priv.h"
+#include "net/tls/psk_priv.h"
 #include "net/tls/tls_priv.h"
 
 struct context_set {
     struct net_tls_loaded files;
-    SSL_CTX **name_ctx; /* one for each conf.name */
-    uint64_t stamp;     /* of the files, before they were read */
+    struct net_tls_psks *psks; /* NULL: there is no such file */
+    SSL_CTX **name_ctx;        /* one for each conf.name */
+    uint64_t stamp;            /* of the files, before they were read */
 };
 
 struct net_tls {
@@ -57,6 +59,7 @@ static void context_set_free(struct context_set *set, size_t name_count)
         X509_free(set->files.own[i].leaf);
         sk_X509_pop_free(set->files.own[i].issuers, X509_free);
     }
+    net_tls_psks_free(set->psks);
     mem_free(set->files.own);
     mem_free(set->name_ctx);
     mem_free(set);
@@ -162,6 +165,8 @@ static int ctx_configure(struct net_tls *t, SSL_CTX *ctx, char *out_error)
     SSL_CTX_set_read_ahead(ctx, 1);
     net_tls_limit_key_updates(ctx);
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
+    if (c->psk_file)
+        net_tls_psk_enable(t, ctx, c->psk_hint);
     if (c->ciphers && SSL_CTX_set_cipher_list(ctx, c->ciphers) != 1)
         return load_error(out_error, -EINVAL, "cipher list", c->ciphers);
     int verify = SSL_VERIFY_NONE;
@@ -170,7 +175,7 @@ static int ctx_configure(struct net_tls *t, SSL_CTX *ctx, char *out_error)
     if (c->is_server && c->verify == NET_TLS_VERIFY_REQUIRED)
         verify |= SSL_VERIFY_FAIL_IF_NO_PEER_CERT;
     SSL_CTX_set_verify(ctx, verify, NULL);
-    if (c->is_server)
+    if (c->is_server && !c->psk_file)
         net_tls_resume_enable(t->resume, ctx);
     if (t->alpn_n && c->is_server)
         SSL_CTX_set_alpn_select_cb(ctx, on_alpn, t);
@@ -221,8 +226,8 @@ static uint64_t file_stamp(const char *path, uint64_t seed)
 
 static uint64_t files_stamp(const struct net_tls_conf *c)
 {
-    const char *path[] = {c->cert_file,    c->key_file, c->alt_cert_file,
-                          c->alt_key_file, c->ca_file,  c->crl_file};
+    const char *path[] = {c->cert_file, c->key_file, c->alt_cert_file, c->alt_key_file,
+                          c->ca_file,   c->crl_file, c->psk_file};
     uint64_t stamp = 0;
     for (size_t i = 0; i < countof(path); i++)
         stamp = file_stamp(path[i], stamp);
@@ -277,6 +282,8 @@ static int context_set_new(struct net_tls *t, char *out_error, struct context_se
         if (r == 0)
             join_same_name(c, set, i);
     }
+    if (r == 0 && c->psk_file)
+        r = net_tls_psks_load(c->psk_file, out_error, &set->psks);
     if (r) {
         context_set_free(set, c->name_count);
         return r;
@@ -309,6 +316,8 @@ static void conf_dup(struct net_tls *t, const struct net_tls_conf *conf)
     t->conf.alt_key_file = arena_dup(&t->texts, str_of(conf->alt_key_file)).p;
     t->conf.ca_file = arena_dup(&t->texts, str_of(conf->ca_file)).p;
     t->conf.crl_file = arena_dup(&t->texts, str_of(conf->crl_file)).p;
+    t->conf.psk_file = arena_dup(&t->texts, str_of(conf->psk_file)).p;
+    t->conf.psk_hint = arena_dup(&t->texts, str_of(conf->psk_hint)).p;
     t->conf.version_min = arena_dup(&t->texts, str_of(conf->version_min)).p;
     t->conf.ciphers = arena_dup(&t->texts, str_of(conf->ciphers)).p;
     t->name = mem_new((conf->name_count + 1) * sizeof *t->name);
@@ -337,7 +346,7 @@ int net_tls_new(const struct net_tls_conf *conf, char out_error[NET_TLS_ERROR_MA
     t->resume = net_tls_resume_new(conf->tickets);
     atomic_store(&t->refs, 1);
     int r = 0;
-    if (conf->is_server && !conf->cert_file) {
+    if (conf->is_server && !conf->cert_file && !conf->psk_file) {
         snprintf(out_error, NET_TLS_ERROR_MAX, "a TLS server needs a certificate");
         r = -EINVAL;
     }
@@ -458,7 +467,8 @@ enum net_tls_renewal net_tls_renew(struct net_tls *t, char out_error[NET_TLS_ERR
         return NET_TLS_OUTDATED;
 
     char loss[NET_TLS_ERROR_MAX];
-    if (t->conf.is_mutual || !net_tls_check_loss(&t->set->files, &t->prepared->files, loss))
+    if (t->conf.is_mutual || !(net_tls_check_loss(&t->set->files, &t->prepared->files, loss) ||
+                               net_tls_psks_find_loss(t->set->psks, t->prepared->psks, loss)))
         return NET_TLS_PREPARED;
     snprintf(out_error, NET_TLS_ERROR_MAX, "%.400s; if that is intended, reload the node", loss);
     net_tls_reload_finish(t, /*is_applied=*/false);
@@ -486,6 +496,15 @@ bool net_tls_is_revoked(struct net_tls *t, void *chain)
     X509_STORE_CTX_free(ctx);
     ERR_clear_error();
     return is_revoked;
+}
+
+size_t net_tls_psk_find(struct net_tls *t, struct str identity,
+                        uint8_t out_key[NET_TLS_PSK_BYTES_MAX])
+{
+    pthread_mutex_lock(&t->lock);
+    size_t len = net_tls_psks_find(t->set->psks, identity, out_key);
+    pthread_mutex_unlock(&t->lock);
+    return len;
 }
 
 void *net_tls_ssl_new(struct net_tls *t)

@@ -254,3 +254,18 @@ int net_ws_decode(struct net_ws *w, uint8_t *p, size_t n, size_t *out_n, struct 
     }
     return r;
 }
+
+size_t net_ws_server_frame_len(const uint8_t *p, size_t n)
+{
+    if (n < 2)
+        return 0;
+    if (p[1] < LENGTH_IN_2_BYTES)
+        return 2u + p[1];
+
+    size_t head_len = p[1] == LENGTH_IN_2_BYTES ? 4 : 10, len = 0;
+    if (n < head_len)
+        return 0;
+    for (size_t i = 2; i < head_len; i++)
+        len = len << 8 | p[i];
+    return head_len + len;
+}

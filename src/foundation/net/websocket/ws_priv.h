@@ -48,3 +48,6 @@ size_t net_ws_frame_head(struct net_ws *w, size_t n, uint8_t *p,
 /* Appends the Close frame, only once.  Its code is that of the peer, that of the peer's protocol
  * error, or 1000. */
 void net_ws_close(struct net_ws *w, struct buf *out);
+
+/* The length of the frame that a server has begun at p, or 0 if n bytes do not tell it. */
+size_t net_ws_server_frame_len(const uint8_t *p, size_t n);
