@@ -82,7 +82,20 @@ enum inbox_phase {
     INBOX_PHASE_QUEUED = 0,
     INBOX_PHASE_RECEIVED, /* PUBREC was received: only PUBREL is sent from now on */
     INBOX_PHASE_DONE,     /* finished, but an older message is not */
+    /* The following ones need format 7. These two are RECEIVED, and count the connections that have ended at the
+     * PUBREL. */
+    INBOX_PHASE_IGNORED_ONCE,
+    INBOX_PHASE_IGNORED_TWICE,
+    /* In a commit: DONE, and it may share the note of the message before it. In a reply: DONE, as are all
+     * messages since the previous entry. */
+    INBOX_PHASE_DONE_IN_RUN,
 };
+
+/* A phase never goes back. */
+static inline bool inbox_phase_is_later(unsigned phase, unsigned than)
+{
+    return than != INBOX_PHASE_DONE && (phase == INBOX_PHASE_DONE || phase > than);
+}
 
 const struct range_machine_ops *inbox_machine(void);
 
@@ -291,6 +304,7 @@ struct inbox_message {
     bool has_copies; /* a receiver that is listed again gets another copy, which is no duplicate */
     bool awaits_handover; /* QoS 0 is stored while its lane changes its member */
     bool is_retained;     /* a push with QoS 0 stays queued until its commit; needs format 7 */
+    bool skips_qos0;      /* QoS 0 is not queued for a client that is away; needs format 7 */
     bool is_broadcast;    /* its expiry may be late, which saves memory in each queue */
     struct inbox_payload_id payload;
     /* Not 0: the command lacks so many bytes of the payload, as an earlier one has stored them. */

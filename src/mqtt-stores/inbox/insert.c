@@ -420,6 +420,8 @@ static uint8_t store_qos0(struct insert *insert, struct inbox_session *s,
         push_qos0(insert, s, r);
         return INBOX_E_PUSHED;
     }
+    if (s->owner_entry == NULL && (insert->fields.flags & INBOX_FLAG_SKIPS_QOS0))
+        return INBOX_E_PUSHED; /* the operator wants it so, and nothing reports a drop */
     if (!is_within_budget(insert, s)) {
         inbox_notify_dropped(insert->st, s, INBOX_DROP_DISK, /*is_qos0=*/true, 1);
         return INBOX_E_DROPPED;

@@ -47,7 +47,7 @@ static uint64_t hash_live(const struct inbox_session *s)
     hash_mix(&h, l->group != NULL ? inbox_group_hash(l->group) : 0);
     for (size_t i = 0; i < l->note_count; i++) {
         const struct inbox_note *note = &l->note[i];
-        hash_mix(&h, note->seq << 2 | note->phase);
+        hash_mix(&h, (note->seq << 2 | note->phase) + ((uint64_t)note->done_before << 48));
         if (note->shared != NULL)
             hash_mix(&h, hash_bytes(note->shared->id, INBOX_SHARED_ID_LEN, STATE_SEED));
     }

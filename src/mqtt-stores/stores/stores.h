@@ -291,6 +291,9 @@ enum stores_phase {
     STORES_PHASE_QUEUED = 0, /* to be sent, or to be sent again */
     STORES_PHASE_RECEIVED,   /* PUBREC was received: PUBREL must be sent */
     STORES_PHASE_DONE,       /* acknowledged, but an earlier message is not */
+    /* RECEIVED, and the client has ended so many connections at the PUBREL; format 6 does not store these */
+    STORES_PHASE_IGNORED_ONCE,
+    STORES_PHASE_IGNORED_TWICE,
 };
 
 struct stores_msg_phase {
@@ -408,6 +411,7 @@ typedef void stores_inserted_cb(void *arg, const struct stores_inserted *r);
 struct stores_queue_limits {
     uint64_t count_max, byte_max; /* of each */
     uint64_t stored_bytes_max;    /* of all on one node */
+    bool skips_qos0;              /* a session whose client is away gets no message of QoS 0 */
     bool is_rejecting;            /* a full queue refuses a message instead of dropping it */
     uint64_t memory_max;          /* for stores_footprint_admit_name */
 };

@@ -86,7 +86,9 @@ void inbox_legacy_item_set_phase(struct inbox_apply_ctx *st, struct inbox_sessio
                                  uint8_t phase)
 {
     struct inbox_item *item = inbox_ring_at(&s->live->queue, seq - s->acked - 1);
-    if (phase <= item->phase) /* a phase never goes back */
+    if (phase == INBOX_PHASE_DONE_IN_RUN)
+        phase = INBOX_PHASE_DONE;
+    if (!inbox_phase_is_later(phase, item->phase))
         return;
 
     bool is_first = item->phase == INBOX_PHASE_QUEUED;

@@ -9,7 +9,9 @@
  *    size of the backlog without knowing the size of any message. The offsets of a named queue never
  *    begin again.
  * 2. A message has a note, in memory and in a row NOTE, only if it refers to a shared message or has
- *    a phase. Notes are ordered by seq. */
+ *    a phase. Notes are ordered by seq.
+ * 3. Finished messages in a row share one note. A fleet that skips one command would otherwise need a note
+ *    for each later one. */
 #include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
 
@@ -54,6 +56,7 @@ static void note_write(struct inbox_apply_ctx *st, const struct inbox_session *s
 {
     struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(message_row, phase), note->phase);
+    inbox_put_u64(v, INBOX_TAG(message_row, done_before), note->done_before);
     if (note->shared != NULL)
         inbox_put_str(v, INBOX_TAG(message_row, shared),
                       str_view(note->shared->id, INBOX_SHARED_ID_LEN));
@@ -70,8 +73,35 @@ void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t 
     const struct inbox_message_row f = inbox_message_row_of(fields);
     struct inbox_note *note = note_ensure(inbox_live_ensure(s), seq);
     note->phase = (uint8_t)f.phase;
+    note->done_before = (uint16_t)f.done_before;
     note->shared = inbox_shared_find(m, inbox_session_tenant(s), s->bucket, f.shared);
     inbox_shared_ref(s->live, note->shared);
+}
+
+static bool is_in_run(const struct inbox_live *l, uint64_t seq)
+{
+    size_t i = inbox_note_position(l, seq);
+    return i < l->note_count && l->note[i].seq > seq &&
+           l->note[i].seq - l->note[i].done_before <= seq;
+}
+
+/* Removes the note of the message before seq if that is finished. Returns how many messages it has stood for. */
+static uint16_t take_run_before(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq)
+{
+    size_t i = inbox_note_position(s->live, seq);
+    const struct inbox_note *before = i > 0 ? &s->live->note[i - 1] : NULL;
+    if (before == NULL || before->seq + 1 != seq || before->phase != INBOX_PHASE_DONE ||
+        before->shared != NULL || before->done_before == UINT16_MAX)
+        return 0;
+
+    uint16_t count = before->done_before + 1;
+    inbox_notes_remove(st, s, seq - 1, seq);
+    return count;
+}
+
+uint64_t inbox_note_first_seq(const struct inbox_session *s, const struct inbox_note *note)
+{
+    return usec_max(note->seq - note->done_before, s->acked + 1);
 }
 
 void inbox_backlog_set_phase(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
@@ -79,12 +109,22 @@ void inbox_backlog_set_phase(struct inbox_apply_ctx *st, struct inbox_session *s
 {
     if (phase == INBOX_PHASE_QUEUED || seq - s->acked > INBOX_LIMIT_MAX)
         return; /* a later message cannot be in flight */
-    size_t count_before = s->live->note_count;
-    struct inbox_note *note = note_ensure(s->live, seq);
-    if (phase <= note->phase)
+    if (is_in_run(s->live, seq))
         return;
+
+    bool may_join = phase == INBOX_PHASE_DONE_IN_RUN;
+    if (may_join)
+        phase = INBOX_PHASE_DONE;
+    size_t count_before = s->live->note_count;
+    if (!inbox_phase_is_later(phase, note_ensure(s->live, seq)->phase))
+        return;
+
+    bool is_new = s->live->note_count > count_before;
+    uint16_t done_before = may_join ? take_run_before(st, s, seq) : 0;
+    struct inbox_note *note = note_ensure(s->live, seq);
     note->phase = phase;
-    note_write(st, s, note, s->live->note_count > count_before);
+    note->done_before = done_before;
+    note_write(st, s, note, is_new);
 }
 
 /* --- adding and removing messages */

@@ -61,6 +61,7 @@ struct inbox_note {
     uint64_t seq;
     struct inbox_shared_message *shared; /* NULL: the message is in its own row */
     uint8_t phase;                       /* enum inbox_phase */
+    uint16_t done_before; /* so many messages before this one are DONE too, and have no note */
 };
 
 struct inbox_gap_sum {
@@ -277,6 +278,8 @@ void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, u
                           uint64_t to, uint64_t bytes);
 void inbox_backlog_set_phase(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
                              uint8_t phase);
+/* The first message that has the phase of this note. */
+uint64_t inbox_note_first_seq(const struct inbox_session *s, const struct inbox_note *note);
 void inbox_notes_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
                         uint64_t to);
 /* The index of the first note from seq on. */

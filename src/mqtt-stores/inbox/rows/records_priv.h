@@ -37,6 +37,7 @@ enum inbox_flag {
     INBOX_FLAG_ROUTED = 1 << 24,
     INBOX_FLAG_RETAINED = 1 << 25,
     INBOX_FLAG_CAUGHT_UP = 1 << 26,
+    INBOX_FLAG_SKIPS_QOS0 = 1 << 27,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */

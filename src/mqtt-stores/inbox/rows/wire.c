@@ -199,6 +199,7 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                       (m->is_unrepeatable ? INBOX_FLAG_UNREPEATABLE : 0u) |
                       (m->is_never_dropped ? INBOX_FLAG_NEVER_DROPPED : 0u) |
                       (m->is_retained ? INBOX_FLAG_RETAINED : 0u) |
+                      (m->skips_qos0 ? INBOX_FLAG_SKIPS_QOS0 : 0u) |
                       (m->has_copies ? INBOX_FLAG_COPIES : 0u) |
                       (m->awaits_handover ? INBOX_FLAG_AWAITS_HANDOVER : 0u) |
                       (m->is_broadcast ? INBOX_FLAG_BROADCAST : 0u) |
@@ -449,7 +450,7 @@ bool inbox_reply_phase(struct str *rest, struct inbox_msg_phase *out)
         return false;
     out->seq = codec_cursor_varint(&c);
     out->phase = codec_cursor_u8(&c);
-    return advance(rest, &c) && out->phase <= INBOX_PHASE_DONE;
+    return advance(rest, &c) && out->phase <= INBOX_PHASE_DONE_IN_RUN;
 }
 
 bool inbox_reply_received(struct str *rest, uint16_t *out_packet_id, uint64_t *out_exchange)

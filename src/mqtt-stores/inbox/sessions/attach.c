@@ -114,9 +114,15 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
         }
     }
     for (size_t i = 0; i < s->live->note_count; i++) {
-        if (s->live->note[i].phase != INBOX_PHASE_QUEUED) {
-            buf_put_varint(reply, s->live->note[i].seq);
-            buf_put_u8(reply, s->live->note[i].phase);
+        const struct inbox_note *note = &s->live->note[i];
+        uint64_t first = inbox_note_first_seq(s, note);
+        if (note->phase != INBOX_PHASE_QUEUED) {
+            buf_put_varint(reply, first);
+            buf_put_u8(reply, note->phase);
+        }
+        if (first < note->seq) {
+            buf_put_varint(reply, note->seq);
+            buf_put_u8(reply, INBOX_PHASE_DONE_IN_RUN);
         }
     }
     codec_record_close(reply, opened);

@@ -151,7 +151,8 @@ uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
         return 0;
     uint64_t missed = inbox_queue_count(s);
     for (size_t i = 0; i < l->note_count; i++)
-        missed -= l->note[i].phase != INBOX_PHASE_QUEUED;
+        if (l->note[i].phase != INBOX_PHASE_QUEUED)
+            missed -= l->note[i].seq + 1 - inbox_note_first_seq(s, &l->note[i]);
     while (l->queue.count > 0) {
         missed -= inbox_ring_at(&l->queue, 0)->phase != INBOX_PHASE_QUEUED;
         inbox_item_pop(st, s);

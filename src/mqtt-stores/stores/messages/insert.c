@@ -104,6 +104,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         m.by_attach_seq = from->by_attach_seq;
         m.is_retained = msg->is_retain;
     }
+    m.skips_qos0 = from->limits.skips_qos0 && stores_can(c, FORMAT_CAN_SERVE_FIRMWARE);
     if (from->is_moved) {
         m.limits.disk_max = 0;
         m.limits.share.name_bytes_max = 0;

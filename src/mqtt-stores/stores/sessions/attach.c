@@ -176,9 +176,13 @@ static void report_result(struct attach *attach, enum outcome outcome,
     struct stores_inbound_qos2 inbound;
     struct str rest = reply->phases;
     while (outcome == OUTCOME_OK && inbox_reply_phase(&rest, &phase)) {
-        phases = mem_grow(phases, &phase_cap, result.phase_count + 1, sizeof *phases);
-        phases[result.phase_count++] =
-            (struct stores_msg_phase){phase.seq, (enum stores_phase)phase.phase};
+        bool is_run = phase.phase == INBOX_PHASE_DONE_IN_RUN && result.phase_count > 0;
+        uint64_t first = is_run ? phases[result.phase_count - 1].seq + 1 : phase.seq;
+        for (uint64_t seq = first; seq <= phase.seq; seq++) {
+            phases = mem_grow(phases, &phase_cap, result.phase_count + 1, sizeof *phases);
+            phases[result.phase_count++] = (struct stores_msg_phase){
+                seq, is_run ? STORES_PHASE_DONE : (enum stores_phase)phase.phase};
+        }
     }
     rest = reply->received;
     while (outcome == OUTCOME_OK &&

@@ -233,6 +233,13 @@ void stores_unsub(struct stores_client *c, const struct stores_session *s,
 
 /* ---- acknowledgements, exchanges and wills ---- */
 
+static uint8_t stored_phase_of(const struct stores_client *c, enum stores_phase phase)
+{
+    if (!stores_can(c, FORMAT_CAN_SERVE_FIRMWARE))
+        return phase == STORES_PHASE_DONE ? INBOX_PHASE_DONE : INBOX_PHASE_RECEIVED;
+    return phase == STORES_PHASE_DONE ? INBOX_PHASE_DONE_IN_RUN : (uint8_t)phase;
+}
+
 /* Stores which queued messages the client has acknowledged. */
 void stores_commit(struct stores_client *c, const struct stores_session *s,
                    const struct stores_commit *commit, stores_done *done, void *arg)
@@ -244,7 +251,8 @@ void stores_commit(struct stores_client *c, const struct stores_session *s,
     request->arg = arg;
     struct inbox_msg_phase *m = arena_alloc(net_loop_arena(c->net), (count + 1) * sizeof *m);
     for (size_t i = 0; i < count; i++)
-        m[i] = (struct inbox_msg_phase){commit->phases[i].seq, (uint8_t)commit->phases[i].phase};
+        m[i] = (struct inbox_msg_phase){commit->phases[i].seq,
+                                        stored_phase_of(c, commit->phases[i].phase)};
     inbox_command_commit(&request->op.bytes,
                          &(struct inbox_commit){ref_of(s), commit->acked_seq,
                                                 commit->qos0_acked_seq, m, count, commit->offset,
