@@ -83,6 +83,15 @@ static bool has_rejoined(const struct contact *c, const struct contact_event *ev
             c->hang.ended_at >= c->contact_at);
 }
 
+/* If all nodes are alive and answer, a client would be no better off at another one. Just after a hang, this
+ * node does not know that yet. */
+static bool must_give_up(const struct contact *c, const struct contact_event *ev)
+{
+    return usec_until(c->contact_at, ev->now) > CONTACT_GIVE_UP_USEC &&
+           (ev->dead > 0 || !ev->has_majority || ev->is_unresponsive) &&
+           ev->now > usec_add(c->hang.ended_at, CONTACT_NEW_LEADER_USEC);
+}
+
 /* Returns contact_out.missed_before. */
 static usec_t on_check(struct contact *c, const struct contact_event *ev)
 {
@@ -97,9 +106,9 @@ static usec_t on_check(struct contact *c, const struct contact_event *ev)
         c->cut_off.began_at = c->contact_at; /* otherwise the recent period continues */
     if (!has_contact || c->cut_off.ended_at == 0)
         c->cut_off.ended_at = has_contact ? now : 0;
-    if (usec_until(usec_max(c->contact_at, c->gave_up_at), now) > CONTACT_GIVE_UP_USEC &&
-        (ev->dead > 0 || usec_until(c->checked_at, now) > CONTACT_GIVE_UP_USEC))
-        missed_before = c->gave_up_at = now; /* no client can subscribe before contact is back */
+    if (usec_until(c->checked_at, now) > CONTACT_GIVE_UP_USEC)
+        missed_before = now;
+    c->has_given_up = !has_contact && (c->has_given_up || must_give_up(c, ev));
     if (has_contact && has_rejoined(c, ev))
         c->rejoined_at = c->skipped_at = now;
     if (has_contact && (c->was_silent || is_silent(c, now)))
@@ -190,7 +199,9 @@ struct contact_out contact_step(struct contact *c, const struct contact_event *e
 {
     struct contact_out out = {0};
     if (ev->kind == CONTACT_EV_CHECK) {
+        bool had_given_up = c->has_given_up;
         out.missed_before = on_check(c, ev);
+        out.gives_up = c->has_given_up && !had_given_up;
     } else if (ev->kind == CONTACT_EV_POLL) {
         bool is_reached = !ev->has_clients || ev->live + ev->dead <= 1 || ev->is_index_current;
         c->is_index_partial = ev->is_index_partial;

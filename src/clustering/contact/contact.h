@@ -42,7 +42,7 @@ struct contact_peer {
 struct contact {
     bool has_cluster, is_index_partial;
     usec_t checked_at, contact_at; /* the last check, and the last one that found contact */
-    usec_t gave_up_at;             /* the last time that a long failure ended clean sessions */
+    bool has_given_up;             /* the failure has lasted so long that it serves no client */
     usec_t unresponsive_at;        /* the last check that found this node unresponsive; or 0 */
     struct contact_period hang, cut_off; /* the last ones; cut_off.ended_at is 0 while it lasts */
     usec_t timeouts_until;               /* a hang explains the timeouts before this time */
@@ -80,6 +80,7 @@ struct contact_event {
 
 struct contact_out {
     usec_t missed_before; /* clients that connected before this time may have missed messages */
+    bool gives_up;        /* has_given_up begins: all clients must try another node */
     bool has_report;      /* the answer tells which clients have moved */
     bool must_count;      /* the answer is in time: COUNT follows, after the report was used */
     bool must_ask;        /* POLL: ask all live members; otherwise the peers may be forgotten */

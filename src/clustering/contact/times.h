@@ -66,7 +66,7 @@ static_assert(CONTACT_SUSPICION_USEC + CONTACT_REFUTE_USEC < CONTACT_GOSSIP_USEC
 /* At a node of the majority, a CONNECT waits as long as a publish. It would be no faster at another one. */
 #define CONTACT_CONNECT_GRACE_USEC                                                                 \
     (CONTACT_PUBLISH_USEC + CONTACT_PUBLISH_GRACE_USEC - CONTACT_CONNECT_USEC)
-/* A node that is cut off for longer than a restart of other nodes closes its clean sessions. */
+/* A node that is cut off for longer than a restart of other nodes serves no clients. */
 #define CONTACT_GIVE_UP_USEC (3 * CONTACT_GOSSIP_USEC)
 /* Then a node takes dead and unknown members for ended, even without a majority. */
 #define CONTACT_ORPHAN_USEC (2 * CONTACT_GIVE_UP_USEC)

@@ -51,7 +51,8 @@ static uint8_t required_flags(unsigned type)
 }
 
 /* Parses the fixed header of the first packet in `in`. Returns 0 when the whole packet is there. */
-int codec_mqtt_frame(struct str in, size_t len_max, struct codec_mqtt_packet *out)
+int codec_mqtt_frame_of(unsigned version, struct str in, size_t len_max,
+                        struct codec_mqtt_packet *out)
 {
     const uint8_t *p = (const uint8_t *)in.p;
     out->len = 0;
@@ -61,7 +62,9 @@ int codec_mqtt_frame(struct str in, size_t len_max, struct codec_mqtt_packet *ou
     out->type = p[0] >> 4;
     out->flags = p[0] & 0x0F;
     uint8_t required = required_flags(out->type);
-    if (required != 0xFF && required != out->flags) {
+    /* MQTT 3.1 sets DUP in a repeated PUBREL or SUBSCRIBE, and does not define the flags of the others. */
+    if (required != 0xFF && required != out->flags &&
+        (version != CODEC_MQTT_V31 || out->type == 0)) {
         out->why = out->type == 0 ? "packet type 0" : "MQTT-2.1.3-1: reserved flags";
         return CODEC_MQTT_E_MALFORMED;
     }
@@ -162,7 +165,7 @@ int codec_mqtt_publish_decode(struct codec_mqtt_packet *p, unsigned version,
         .qos = p->flags >> 1 & 3, .is_dup = (p->flags & 8) != 0, .is_retain = (p->flags & 1) != 0};
     if (unlikely(out->qos == 3))
         return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "MQTT-3.3.1-4: QoS 3");
-    if (unlikely(out->is_dup && out->qos == 0))
+    if (unlikely(out->is_dup && out->qos == 0 && version != CODEC_MQTT_V31))
         return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-3.3.1-2: DUP with QoS 0");
     if (unlikely(end - at < 2))
         return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "topic length");

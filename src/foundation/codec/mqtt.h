@@ -72,7 +72,15 @@ enum codec_mqtt_frame_outcome {
  * Returns 0 and fills *out; the next packet begins at in + out->len.  With CODEC_MQTT_E_MORE,
  * out->len is the length of the packet if its header is complete, else 0, so that the caller can
  * allocate memory. Invalid types and flags are reported from the first byte on. */
-must_use int codec_mqtt_frame(struct str in, size_t len_max, struct codec_mqtt_packet *out);
+must_use int codec_mqtt_frame_of(unsigned version, struct str in, size_t len_max,
+                                 struct codec_mqtt_packet *out);
+
+/* The same with the flags that MQTT 3.1.1 and 5 demand. */
+must_use static inline int codec_mqtt_frame(struct str in, size_t len_max,
+                                            struct codec_mqtt_packet *out)
+{
+    return codec_mqtt_frame_of(CODEC_MQTT_V5, in, len_max, out);
+}
 
 /* Returns the length of the packet at p from its header; 0 when the header is incomplete or
  * invalid. Used as message_len of streams (net/stream.h). */

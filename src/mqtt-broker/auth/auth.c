@@ -783,6 +783,9 @@ void auth_begin(struct auth_request *req, const struct auth_chain *chain, struct
     } else if ((chain->methods & AUTH_CERTIFICATE) && req->certificate.n) {
         req->out_user = req->certificate;
         req->done(req, AUTH_OK);
+    } else if ((chain->methods & AUTH_PSK) && req->psk_identity.n) {
+        req->out_user = req->psk_identity;
+        req->done(req, AUTH_OK);
     } else if ((chain->methods & AUTH_PLUGIN) && auth_plugins_have_auth_hook(files->plugins)) {
         plugin_begin(req, chain, files, worker, here);
     } else if ((chain->methods & AUTH_PLUGIN) && !auth_plugins_have_step_hook(files->plugins)) {

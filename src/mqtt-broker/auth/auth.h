@@ -27,6 +27,7 @@ enum auth_method {
     AUTH_PLUGIN = 16, /* a plugin decides, and may add access rules */
     AUTH_JWT = 32,    /* the password is a signed token that names the user */
     AUTH_HTTP = 64,   /* a service of the operator decides */
+    AUTH_PSK = 128,   /* the identity of the pre-shared key names the user */
 };
 
 enum auth_identity {
@@ -138,6 +139,7 @@ struct auth_request {
     struct str user; /* p == NULL: the client sent none */
     struct str password;
     struct str certificate;      /* the name in the verified certificate; empty: none */
+    struct str psk_identity;     /* of the pre-shared key that the client has proven; empty: none */
     struct str client_id;        /* for plugins and tokens */
     struct str tenant, address;  /* for plugins */
     const struct stores *stores; /* has the users of the cluster; NULL: only the files do */
@@ -151,7 +153,7 @@ struct auth_request {
     struct str method;
     struct str data; /* Authentication Data of this step */
     bool is_reauth;  /* re-authentication: user is the name of the connected client */
-    /* the authenticated name; a view of user or certificate, or valid until auth_end */
+    /* the authenticated name; a view of one above, or valid until auth_end */
     struct str out_user;
     struct buf out_data; /* enhanced: data for the client, with E_MORE and OK */
     /* with OK: access rules for this client, owned by the caller; NULL: those of the files */

@@ -394,6 +394,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
         .mqtt5_client_id_len_max = CLIENT_ID_MAX,
     };
     struct net_listener_conf net = conf->net;
+    net.limits.handshake_usec_max = listener->session_conf.connect_timeout_usec;
     net.limits.may_pace = true;
     net.limits.queues_handshakes = true;
     net.limits.writes_in_slices = true;
@@ -447,6 +448,11 @@ int broker_listen_set_closed(struct broker *b, bool is_closed)
             result = r;
     }
     return result;
+}
+
+bool broker_is_cut_off(const struct broker *b)
+{
+    return b->loop[0].peer.contact.has_given_up;
 }
 
 void broker_listen_stop(struct broker *b, size_t i)

@@ -136,6 +136,9 @@ void broker_listen_begin(struct broker *b);
  * TCP fails. A listener whose tenant has RefuseConnectWhenUnavailable stays open. Returns 0 or -errno. */
 must_use int broker_listen_set_closed(struct broker *b, bool is_closed);
 
+/* Tells whether the node has had no quorum for so long that it serves no client. Call it on the first loop. */
+bool broker_is_cut_off(const struct broker *b);
+
 /* Stops accepting on the i-th listener. Its clients stay connected. */
 void broker_listen_stop(struct broker *b, size_t i);
 

@@ -391,6 +391,8 @@ static void admit_client(struct session *s, const struct session_authenticated *
     enum session_end_cause cause;
     const char *why;
     s->settings = a->settings;
+    if (!s->settings->outgoing_topic_alias)
+        s->alias_max = 0;
     if (!is_version_enabled(s)) {
         session_end(s, out, SESSION_END_UNACCEPTED_PROTOCOL_VER, RC(UNSUPPORTED_PROTOCOL_VERSION),
                     "MQTT-3.1.2-2: this version is switched off");

@@ -75,7 +75,10 @@ void session_end_with(struct session *s, struct session_out *out, const struct s
     struct session_end end = {
         .cause = how->cause, .reason = how->reason, .why = why, .topic = how->topic};
     if (s->state != SESSION_ST_OPEN) {
+        size_t before = out->bytes->n;
         session_connack_refuse(s, out, how);
+        end.is_silent_refusal = out->bytes->n == before && (s->state != SESSION_ST_WAIT_CONNECT ||
+                                                            how->cause == SESSION_END_SERVER_BUSY);
     } else if (s->version == CODEC_MQTT_V5) { /* [MQTT-4.13.2-1] */
         struct codec_mqtt_peer peer = session_peer(s);
         struct codec_mqtt_reasoned d = {.reason = how->reason};

@@ -15,10 +15,11 @@
 #include "session/session_priv.h"
 
 #define RC(name) CODEC_MQTT_RC_##name
+#define CONTENT_SEED 0x636f6e74 /* fixed, because the hashes are stored */
 
 /* ---- The table of received QoS 2 packet identifiers ---- */
 
-static enum qos2_state qos2_state_of(uint32_t slot)
+static enum qos2_state qos2_state_of(uint64_t slot)
 {
     return (enum qos2_state)(slot >> 16 & 0xFF);
 }
@@ -28,7 +29,7 @@ static uint32_t qos2_home_index(const struct session_in *in, uint16_t id)
     return (uint32_t)hash_u64(id) & (in->qos2_cap - 1);
 }
 
-uint32_t *session_qos2_find(const struct session_in *in, uint16_t id)
+uint64_t *session_qos2_find(const struct session_in *in, uint16_t id)
 {
     if (in->qos2_count == 0)
         return NULL;
@@ -40,7 +41,7 @@ uint32_t *session_qos2_find(const struct session_in *in, uint16_t id)
     }
 }
 
-static void qos2_insert_slot(struct session_in *in, uint32_t slot)
+static void qos2_insert_slot(struct session_in *in, uint64_t slot)
 {
     uint32_t i = qos2_home_index(in, (uint16_t)slot);
     while (in->qos2_table[i] != 0)
@@ -49,10 +50,11 @@ static void qos2_insert_slot(struct session_in *in, uint32_t slot)
 }
 
 /* Adds a packet identifier. The table grows at three quarters of its size. */
-static void qos2_add(struct session_in *in, uint16_t id, enum qos2_state state, uint32_t quota_flag)
+static void qos2_add(struct session_in *in, uint16_t id, enum qos2_state state, uint64_t rest)
 {
     if ((in->qos2_count + 1) * 4 > in->qos2_cap * 3) {
-        uint32_t *old = in->qos2_table, cap = in->qos2_cap;
+        uint64_t *old = in->qos2_table;
+        uint32_t cap = in->qos2_cap;
         in->qos2_cap = cap ? cap * 2 : 8;
         in->qos2_table = mem_new(in->qos2_cap * sizeof *in->qos2_table);
         for (uint32_t i = 0; i < cap; i++)
@@ -60,18 +62,18 @@ static void qos2_add(struct session_in *in, uint16_t id, enum qos2_state state, 
                 qos2_insert_slot(in, old[i]);
         mem_free(old);
     }
-    qos2_insert_slot(in, id | (uint32_t)state << 16 | quota_flag);
+    qos2_insert_slot(in, id | (uint32_t)state << 16 | rest);
     in->qos2_count++;
 }
 
-static void qos2_set_state(uint32_t *slot, enum qos2_state state)
+static void qos2_set_state(uint64_t *slot, enum qos2_state state)
 {
-    *slot = (*slot & ~0xFF0000u) | (uint32_t)state << 16;
+    *slot = (*slot & ~UINT64_C(0xFF0000)) | (uint64_t)state << 16;
 }
 
 /* Removes a slot from the hash table and returns its quota. Later slots move back into the hole, so
  * that linear probing still finds them. */
-static void qos2_remove(struct session_in *in, uint32_t *slot)
+static void qos2_remove(struct session_in *in, uint64_t *slot)
 {
     uint32_t mask = in->qos2_cap - 1, hole = (uint32_t)(slot - in->qos2_table);
     in->qos2_count--;
@@ -101,7 +103,7 @@ static void forget_refusal(struct session_in *in, uint16_t id)
 
 /* Ends an exchange whose PUBREC refuses it. The packet identifier then stands for a new message
  * [MQTT-4.3.3-9]. */
-static void qos2_refuse(struct session_in *in, uint32_t *slot, struct session_out *out)
+static void qos2_refuse(struct session_in *in, uint64_t *slot, struct session_out *out)
 {
     uint16_t id = (uint16_t)*slot;
     if (in->refused_ids == NULL)
@@ -120,22 +122,40 @@ static void qos2_refuse(struct session_in *in, uint32_t *slot, struct session_ou
     session_effect_put(out, SESSION_FX_RELEASE)->release.packet_id = id;
 }
 
-static bool is_being_released(const uint32_t *slot)
+static bool is_being_released(const uint64_t *slot)
 {
     return slot != NULL &&
            (qos2_state_of(*slot) == QOS2_RELEASING || qos2_state_of(*slot) == QOS2_DISCARDING);
 }
 
-bool session_publish_must_wait(const struct session *s, const struct codec_mqtt_packet *packet)
+/* Firmware that knows no QoS 2 may not wait for the PUBREC before it uses the packet identifier again. */
+static bool await_pubrec(struct session *s, const uint64_t *slot)
 {
-    if (likely(s->in == NULL || s->in->qos2_count == 0 || s->incarnation == 0))
+    bool is_routing = slot != NULL && qos2_state_of(*slot) == QOS2_ROUTING;
+    s->in->is_pubrec_awaited |= is_routing;
+    return is_routing;
+}
+
+bool session_publish_must_wait(struct session *s, const struct codec_mqtt_packet *packet)
+{
+    if (likely(s->in == NULL || s->in->qos2_count == 0))
         return false;
 
     struct codec_mqtt_packet copy = *packet;
     struct codec_mqtt_publish p;
     if (codec_mqtt_publish_decode(&copy, s->version, &p) != 0 || p.qos != 2)
         return false;
-    return is_being_released(session_qos2_find(s->in, p.packet_id));
+    const uint64_t *slot = session_qos2_find(s->in, p.packet_id);
+    return is_being_released(slot) || (!p.is_dup && await_pubrec(s, slot));
+}
+
+bool session_pubrel_must_wait(struct session *s, const struct codec_mqtt_packet *packet)
+{
+    if (s->in == NULL || packet->body.n < 2)
+        return false;
+
+    const uint8_t *id = (const uint8_t *)packet->body.p;
+    return await_pubrec(s, session_qos2_find(s->in, (uint16_t)(id[0] << 8 | id[1])));
 }
 
 /* ---- Creation and release ---- */
@@ -254,12 +274,16 @@ static void acknowledge(struct session *s, struct session_out *out,
         in->quota_used--;
         in->qos1_used--;
     } else {
-        uint32_t *slot = session_qos2_find(in, p->packet_id);
+        uint64_t *slot = session_qos2_find(in, p->packet_id);
         must(slot != NULL);
         if (p->reason >= 0x80 && s->version == CODEC_MQTT_V5)
             qos2_refuse(in, slot, out);
         else
             qos2_set_state(slot, QOS2_WAIT_PUBREL);
+
+        if (unlikely(in->is_pubrec_awaited))
+            session_effect_put(out, SESSION_FX_RESUME);
+        in->is_pubrec_awaited = false;
     }
     ack_put(s, out, p, details);
 }
@@ -311,19 +335,27 @@ static uint64_t ring_push(struct session_in *in, uint16_t packet_id, uint8_t qos
 
 /* ---- PUBLISH ---------------------------------------------------------------------------------------------------- */
 
+/* Never 0. The properties do not count, as a client may lower the Message Expiry Interval of a repetition. */
+static uint32_t content_hash_of(const struct codec_mqtt_publish *p)
+{
+    return (uint32_t)hash_str(p->payload, hash_str(p->topic, CONTENT_SEED)) | 1u;
+}
+
 /* Creates the entry for a publish and returns its token. A restored QoS 2 packet identifier is
  * used again. */
-static uint64_t track_publish(struct session *s, const struct codec_mqtt_publish *p)
+static uint64_t track_publish(struct session *s, const struct codec_mqtt_publish *p,
+                              uint32_t content)
 {
     struct session_in *in = session_incoming_ensure(s);
     if (p->qos == 2) {
-        uint32_t *slot = session_qos2_find(in, p->packet_id);
+        uint64_t *slot = session_qos2_find(in, p->packet_id);
         forget_refusal(in, p->packet_id);
         if (slot == NULL) {
-            qos2_add(in, p->packet_id, QOS2_ROUTING, USES_QUOTA);
+            qos2_add(in, p->packet_id, QOS2_ROUTING, USES_QUOTA | (uint64_t)content << 32);
             in->quota_used++;
         } else {
             qos2_set_state(slot, QOS2_ROUTING);
+            *slot = (uint32_t)*slot | (uint64_t)content << 32;
         }
     } else {
         in->quota_used++;
@@ -336,8 +368,10 @@ static uint64_t track_publish(struct session *s, const struct codec_mqtt_publish
 static void ack_without_routing(struct session *s, const struct codec_mqtt_publish *p,
                                 uint8_t reason, const char *why, struct session_out *out)
 {
-    struct session_published done = {
-        .token = track_publish(s, p), .reason = reason, .reason_string = str_of(why)};
+    struct session_published done = {.token =
+                                         track_publish(s, p, p->qos == 2 ? content_hash_of(p) : 0),
+                                     .reason = reason,
+                                     .reason_string = str_of(why)};
     session_incoming_done(s, &done, out);
 }
 
@@ -460,13 +494,16 @@ static bool check_topic(struct session *s, const struct codec_mqtt_publish *p,
 static bool handle_qos2_duplicate(struct session *s, const struct codec_mqtt_publish *p,
                                   struct session_out *out)
 {
-    uint32_t *slot = s->in != NULL ? session_qos2_find(s->in, p->packet_id) : NULL;
+    uint64_t *slot = s->in != NULL ? session_qos2_find(s->in, p->packet_id) : NULL;
     if (slot == NULL)
         return false;
     switch (qos2_state_of(*slot)) {
     case QOS2_ROUTING:
         return true; /* its PUBREC follows */
     case QOS2_WAIT_PUBREL:
+        /* Some firmware gives all its readings one packet identifier, and never sends a PUBREL. */
+        if (!p->is_dup && *slot >> 32 != content_hash_of(p))
+            return false;
         codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBREC, p->packet_id);
         return true;
     case QOS2_RELEASING:
@@ -502,7 +539,8 @@ static void route_publish(struct session *s, const struct codec_mqtt_publish *p,
 {
     struct session_effect *fx = session_effect_put(out, SESSION_FX_PUBLISH);
     struct session_publish *pub = &fx->publish;
-    pub->token = p->qos > 0 ? track_publish(s, p) : 0;
+    pub->content = p->qos == 2 ? content_hash_of(p) : 0;
+    pub->token = p->qos > 0 ? track_publish(s, p, pub->content) : 0;
     pub->packet_id = p->packet_id;
     pub->is_dup = p->is_dup;
     pub->is_stored = p->qos == 2 && s->incarnation != 0;
@@ -590,7 +628,7 @@ void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet
         return;
     }
 
-    uint32_t *slot = s->in != NULL ? session_qos2_find(s->in, a.packet_id) : NULL;
+    uint64_t *slot = s->in != NULL ? session_qos2_find(s->in, a.packet_id) : NULL;
     if (slot == NULL) {
         /* The exchange ended before, and its PUBCOMP was lost: the message was published before its
          * PUBREC.  Client libraries report any other reason than success as a failed publish. */
@@ -598,7 +636,7 @@ void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet
         return;
     }
     switch (qos2_state_of(*slot)) {
-    case QOS2_ROUTING:
+    case QOS2_ROUTING: /* the host has passed it despite session_pubrel_must_wait */
         session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, RC(PROTOCOL_ERROR),
                     "MQTT-4.3.3-4: PUBREL before PUBREC");
         return;
@@ -621,7 +659,7 @@ void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet
 /* The inbox has deleted the packet identifier of a QoS 2 message, so PUBCOMP may be sent. */
 void session_incoming_released(struct session *s, uint16_t packet_id, struct session_out *out)
 {
-    uint32_t *slot = s->in != NULL ? session_qos2_find(s->in, packet_id) : NULL;
+    uint64_t *slot = s->in != NULL ? session_qos2_find(s->in, packet_id) : NULL;
     must(is_being_released(slot));
     if (qos2_state_of(*slot) == QOS2_RELEASING)
         codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBCOMP, packet_id);

@@ -75,6 +75,19 @@ static void advance_head(struct session_flow *f)
         f->head++;
 }
 
+/* A device skips a command that is too long for it, and acknowledges the later ones. They must not come again. */
+static void finish(const struct session *s, uint64_t seq)
+{
+    struct session_flow *f = s->flow;
+    *phase_at(f, seq) = PHASE_DONE;
+    advance_head(f);
+    if (likely(seq < f->head) || s->incarnation == 0)
+        return;
+
+    f->done_seq = mem_grow(f->done_seq, &f->done_cap, f->done_count + 1, sizeof *f->done_seq);
+    f->done_seq[f->done_count++] = seq;
+}
+
 /* Notes that a persistent session has progress to commit to its inbox. Raises SESSION_FX_COMMIT
  * once, and not while a commit is in progress. */
 static void request_commit(struct session *s, struct session_out *out)
@@ -239,7 +252,7 @@ static int deliver_stored(struct session *s, const struct session_outgoing *o, u
         *phase_at(f, seq) = o->qos == 1 ? PHASE_WAIT_PUBACK : PHASE_WAIT_PUBREC;
         session_window_sent(s, session_packet_id_of(seq), out->now);
     } else {
-        *phase_at(f, seq) = PHASE_DONE;
+        finish(s, seq);
         /* A delivery has no effects: the host calls session_commit_take after it. */
         f->is_dirty = true;
     }
@@ -358,14 +371,13 @@ static void message_done(struct session *s, uint64_t seq, struct session_out *ou
     if (unlikely(seq > f->head))
         window_note_overtaken(&f->window, count_overtaken(f, seq));
     window_acked(&f->window, out->now);
-    *phase_at(f, seq) = PHASE_DONE;
+    finish(s, seq);
     f->inflight--;
     f->inflight_bytes -= bytes;
     COUNT(&out->counts, confirmed[qos], 1);
     out->counts.confirmed_bytes[qos] += bytes;
     f->progress_at = out->now;
     f->is_stalled = f->is_out_of_ids = false;
-    advance_head(f);
     request_commit(s, out);
     session_outgoing_send_queued(s, out);
 }
@@ -503,7 +515,9 @@ bool session_commit_take(struct session *s, struct session_commit *out_commit)
     bool is_last = s->state == SESSION_ST_ENDED;
     if (s->incarnation == 0 || f == NULL || (!is_last && (!f->is_dirty || f->is_committing)))
         return false;
-    *out_commit = (struct session_commit){f->head, f->next, f->pubrec_seq, f->pubrec_count};
+    *out_commit = (struct session_commit){f->head,         f->next,     f->pubrec_seq,
+                                          f->pubrec_count, f->done_seq, f->done_count};
+    f->done_count = 0;
     f->pubrec_committing = f->pubrec_count;
     f->is_dirty = f->is_commit_requested = false;
     f->is_committing = true;
@@ -572,6 +586,21 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
     }
     f->restored_next = f->next;
     advance_head(f);
+    if (f->head > a->head_seq)
+        request_commit(s, out);
+}
+
+bool session_is_finished(const struct session *s, uint64_t seq)
+{
+    const struct session_flow *f = s->flow;
+    return f != NULL && seq < f->restored_next &&
+           (seq < f->head || *phase_at(f, seq) == PHASE_DONE);
+}
+
+bool session_awaits_pubcomp(const struct session *s, uint64_t seq)
+{
+    const struct session_flow *f = s->flow;
+    return f != NULL && seq >= f->head && seq < f->next && *phase_at(f, seq) == PHASE_WAIT_PUBCOMP;
 }
 
 /* ---- End ---- */
@@ -608,5 +637,6 @@ void session_outgoing_free(struct session *s)
     session_opening_free(s->flow);
     mem_free(s->flow->phase);
     mem_free(s->flow->pubrec_seq);
+    mem_free(s->flow->done_seq);
     s->flow = mem_free(s->flow);
 }

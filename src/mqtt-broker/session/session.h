@@ -86,6 +86,7 @@ enum session_effect_type {
 struct session_publish {
     struct codec_msg msg; /* borrowed: to keep it longer than this call, codec_msg_keep */
     uint64_t token;       /* for SESSION_EV_PUBLISHED; 0: QoS 0, which has no answer */
+    uint32_t content;     /* with QoS 2: a hash of topic and payload, never 0 */
     uint16_t packet_id;
     bool is_dup;
     /* QoS 2 of a persistent session: first store packet_id in the inbox, which returns
@@ -138,6 +139,7 @@ struct session_end {
     uint8_t reason;    /* the reason code that was sent or received; 0 if the connection broke */
     bool is_by_client; /* DISCONNECT came, or the peer closed */
     bool was_open;     /* CONNACK with reason 0 was written: detach the inbox */
+    bool is_silent_refusal; /* a valid CONNECT gets no CONNACK, and its client may try again */
     enum session_will_verdict will;
     usec_t unanswered_usec;  /* for how long its CONNECT has waited; 0 after CONNACK */
     uint32_t will_delay_sec; /* min(Will Delay Interval, expiry_sec) */
@@ -387,9 +389,10 @@ static inline bool session_is_request(const struct codec_mqtt_packet *packet)
     return packet->type == CODEC_MQTT_SUBSCRIBE || packet->type == CODEC_MQTT_UNSUBSCRIBE;
 }
 
-/* Tells whether the host must keep this PUBLISH until the next SESSION_EV_RELEASED. rumqttc uses a
+/* Tell whether the host must keep this packet until the next SESSION_EV_RELEASED or SESSION_FX_RESUME. rumqttc uses a
  * packet identifier again right behind its PUBREL, without waiting for PUBCOMP. */
-bool session_publish_must_wait(const struct session *s, const struct codec_mqtt_packet *packet);
+bool session_pubrel_must_wait(struct session *s, const struct codec_mqtt_packet *packet);
+bool session_publish_must_wait(struct session *s, const struct codec_mqtt_packet *packet);
 
 /* Does the same as SESSION_EV_PUBLISHED with this reason and no further texts. */
 void session_published(struct session *s, uint64_t token, uint8_t reason, struct session_out *out);
@@ -491,7 +494,16 @@ struct session_commit {
     /* messages with a new PUBREC, in its order; valid until the next call for this session */
     const uint64_t *rec_seq;
     size_t rec_count;
+    /* newly finished messages, of which those from head_seq on count; valid as long */
+    const uint64_t *done_seq;
+    size_t done_count;
 };
+
+/* Tells whether an earlier connection has finished this stored message, behind an unfinished one. */
+bool session_is_finished(const struct session *s, uint64_t seq);
+
+/* Tells whether the client has got the PUBREL of this stored message, and has not answered. */
+bool session_awaits_pubcomp(const struct session *s, uint64_t seq);
 
 /* Returns the progress to commit. Call it after SESSION_FX_COMMIT and after deliveries of stored
  * messages, as a dropped message counts as acknowledged. Returns false if there is no progress, or

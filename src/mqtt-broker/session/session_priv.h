@@ -50,8 +50,9 @@ struct session_in {
     uint32_t ring_cap;   /* 0 or a power of two */
     uint64_t head, next; /* tokens, from 1 */
     /* QoS 2 messages that are not released, as a hash table with linear probing. A slot is
-     * packet identifier | enum qos2_state << 16 | USES_QUOTA, or 0 if it is free. */
-    uint32_t *qos2_table;
+     * packet identifier | enum qos2_state << 16 | USES_QUOTA | hash of the content << 32, or 0 if it is free. */
+    uint64_t *qos2_table;
+    bool is_pubrec_awaited; /* by the next packet of the client */
     uint32_t qos2_cap, qos2_count;
     /* one bit for each packet identifier whose last QoS 2 message was refused; NULL: none was */
     uint8_t *refused_ids;
@@ -159,6 +160,8 @@ struct session_flow {
     const char *overflow_why;
     uint64_t *pubrec_seq; /* persistent session: messages with a PUBREC that is not committed yet */
     size_t pubrec_count, pubrec_cap;
+    uint64_t *done_seq; /* likewise: finished messages behind an unfinished one */
+    size_t done_count, done_cap;
     size_t pubrec_committing;  /* how many of them the commit in progress contains */
     usec_t subscribe_deadline; /* of the opening; 0: the session is new */
     struct buf
@@ -292,7 +295,7 @@ struct session_in *session_incoming_ensure(struct session *s); /* created on fir
 void session_incoming_free(struct session *s);
 bool session_incoming_is_full(const struct session *s);
 /* The slot of qos2_table with this packet identifier; NULL: none. */
-uint32_t *session_qos2_find(const struct session_in *in, uint16_t id);
+uint64_t *session_qos2_find(const struct session_in *in, uint16_t id);
 
 /* ---- outgoing.c */
 void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);

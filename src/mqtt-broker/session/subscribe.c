@@ -161,7 +161,8 @@ void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct se
     }
     struct session_in *in = session_incoming_ensure(s);
     if (pending_find(in, req.packet_id) >= 0) {
-        refuse_all(s, ack, &req, RC(PACKET_IDENTIFIER_IN_USE), out);
+        if (s->version != CODEC_MQTT_V31) /* that version repeats a request whose answer is late */
+            refuse_all(s, ack, &req, RC(PACKET_IDENTIFIER_IN_USE), out);
         return;
     }
     uint32_t sub_id =

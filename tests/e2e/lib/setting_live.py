@@ -19,7 +19,7 @@ from timing import seconds
 CHANGED, FIXED_AT_CONNECT = {}, {}
 OWN_TEST = {"NoLWTWhenServerShuttingDown", "QueueGrantRequired", "RefuseConnectWhenUnavailable", "CopyPerSubscription",
             "SessionBoundToUser", "SessionPerUser", "ClientIdEqualsUser", "ClientIdBeginsWithUser", "ClientIdReplacedByUser",
-            "ClientIdSlashInRules", "PublisherProperties"}
+            "ClientIdSlashInRules", "PublisherProperties", "OutgoingTopicAlias", "QueueQoS0Messages", "GrantDeniedFilters"}
 
 
 def table():

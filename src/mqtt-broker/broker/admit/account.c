@@ -252,7 +252,8 @@ static const char *files_check(const struct broker_conn *c)
 {
     const struct broker_conn_account *login = c->admit.account;
     if (net_stream_is_revoked(c->stream))
-        return "its certificate is revoked";
+        return net_stream_psk_identity(c->stream).n > 0 ? "its pre-shared key is revoked"
+                                                        : "its certificate is revoked";
     if (!login || !login->is_of_file || login->is_user)
         return NULL;
 

@@ -188,18 +188,22 @@ void broker_limit_check_connect(struct broker_conn *c)
         c, check_node(c, listener_count, broker_connection_count(c->loop->broker)));
 }
 
+void broker_limit_update_queue(struct broker_conn *c)
+{
+    uint32_t own = (uint32_t)usec_min(c->tenant->limits.queue_bytes_max, UINT32_MAX);
+    session_budget_set(c->session, &c->tenant->memory,
+                       own ? own : c->listener->session_conf.queue_bytes_max);
+}
+
 bool broker_limit_join_tenant(struct broker_conn *c, struct broker_tenant *t)
 {
-    uint32_t own =
-        t->limits.queue_bytes_max < UINT32_MAX ? (uint32_t)t->limits.queue_bytes_max : UINT32_MAX;
     c->tenant = t;
     c->is_tenant_known = true;
     broker_limit_set_exceeded(c, count_and_check(c));
     if (c->admit.exceeded != BROKER_LIMIT_NONE)
         return false;
 
-    session_budget_set(c->session, &t->memory,
-                       own ? own : c->listener->session_conf.queue_bytes_max);
+    broker_limit_update_queue(c);
     net_stream_set_budget(c->stream, &t->memory);
     return true;
 }

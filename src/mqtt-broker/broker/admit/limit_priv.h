@@ -77,3 +77,6 @@ size_t broker_limit_read_chunk_size(const struct broker_conn *c);
 /* Accounts for n bytes with so many publishes. Slows the reading of c when its tenant or listener
  * exceeds a rate, or when c publishes and memory is short. */
 void broker_limit_charge_read(struct broker_conn *c, size_t n, uint32_t published);
+
+/* Applies the present maxQueueBytes of its tenant to a client that has logged in. */
+void broker_limit_update_queue(struct broker_conn *c);

@@ -187,5 +187,6 @@ struct stores_queue_limits broker_quota_queue_limits(const struct broker_loop *l
                                         .byte_max = tenant->limits.queue_bytes_max,
                                         .stored_bytes_max = tenant->limits.stored_bytes_max,
                                         .is_rejecting = s->reject_when_queues_full != 0,
+                                        .skips_qos0 = !s->queue_qos0_messages,
                                         .memory_max = budget_limit(&tenant->memory)};
 }

@@ -26,6 +26,7 @@
 #include "broker/client/overtake_priv.h"
 #include "broker/client/settings_update_priv.h"
 #include "broker/core/roster_priv.h"
+#include "broker/deliver/given_up_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/undelivered_priv.h"
@@ -113,6 +114,7 @@ void broker_connect_detach(struct broker_conn *c)
         return;
     }
     state_set(c, BROKER_CONN_DETACHING);
+    broker_given_up_note_end(c);
     struct stores_session s = broker_inbox_of(c);
     struct stores_detach d = {
         .expiry_sec = c->client.detach_expiry_sec,
@@ -213,10 +215,10 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
     ev.attached.rec_seq = rec;
     ev.attached.done_seq = done;
     for (size_t i = 0; i < a->phase_count; i++) {
-        if (a->phases[i].phase == STORES_PHASE_RECEIVED)
-            rec[ev.attached.rec_count++] = a->phases[i].seq;
-        else if (a->phases[i].phase == STORES_PHASE_DONE)
+        if (a->phases[i].phase == STORES_PHASE_DONE)
             done[ev.attached.done_count++] = a->phases[i].seq;
+        else
+            rec[ev.attached.rec_count++] = a->phases[i].seq;
     }
     for (size_t i = 0; i < a->received_count; i++)
         received[i] = a->received[i].packet_id;
@@ -245,11 +247,12 @@ static void connect_attached(void *arg, const struct stores_attached *a)
         refuse_for_store_error(c, OUTCOME_E_UNAVAILABLE);
 
     /* The client has got no CONNACK, and may have announced itself at another node since. So its will stays only
-     * in a resumed session, where it has replaced that of the previous connection. */
+     * in a resumed session, where it has replaced that of the previous connection. A new session ends: firmware
+     * that subscribes only without Session Present would stay deaf. */
     if (broker_conn_has_ended(c)) {
         struct stores_session s = {c->tenant->name.view, session_client_id(c->session),
                                    a->incarnation, a->attach_seq};
-        struct stores_detach d = {.expiry_sec = session_expiry_sec(c->session),
+        struct stores_detach d = {.expiry_sec = a->is_present ? session_expiry_sec(c->session) : 0,
                                   .is_will_discarded = !a->is_present,
                                   .sent_seq = broker_inbox_reader_sent_before(a),
                                   .reason = broker_presence_reason(c->client.end_cause)};

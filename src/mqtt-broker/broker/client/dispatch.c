@@ -30,6 +30,7 @@
 #include "broker/core/slow_priv.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/given_up_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/output_priv.h"
@@ -111,6 +112,22 @@ static bool is_end_by_client(enum session_end_cause cause)
             cause != SESSION_END_UNAUTHENTICATED_CLIENT);
 }
 
+/* MicroPython tries again after a reset, as when a broker is down. An orderly close in place of a CONNACK
+ * ends its program. */
+static void stream_close(struct broker_conn *c, const struct session_end *end)
+{
+    if (end->was_open || end->is_by_client) {
+        net_stream_close(c->stream);
+        return;
+    }
+
+    usec_t delay = rng_between(net_loop_rng(c->loop->net), USEC_SEC / 10, CLOSE_DELAY_USEC_MAX);
+    if (end->is_silent_refusal)
+        net_stream_abort_later(c->stream, delay);
+    else
+        net_stream_close_later(c->stream, delay);
+}
+
 /* Ends a connection after the session has ended. */
 static void conn_end(struct broker_conn *c, const struct session_end *end)
 {
@@ -133,6 +150,8 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     broker_refusal_note_end(c, end);
     if (c->is_open && end->expiry_sec == 0)
         broker_report(c, EVENT_MQTT_SESSION_STOP, "");
+    if (c->stream)
+        broker_given_up_note_stream(c, c->stream);
     broker_inbox_reader_stop(c);
     broker_subscribe_drop(c);
     broker_member_conn_ended(c, is_end_by_client(end->cause));
@@ -159,11 +178,8 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     net_timer_del(l->net, &c->timer);
     if (c->stream)
         net_stream_set_login(c->stream, /*request_bytes=*/0, /*is_being_checked=*/false);
-    if (c->stream && !end->was_open && !end->is_by_client)
-        net_stream_close_later(
-            c->stream, rng_between(net_loop_rng(l->net), USEC_SEC / 10, CLOSE_DELAY_USEC_MAX));
-    else if (c->stream)
-        net_stream_close(c->stream);
+    if (c->stream)
+        stream_close(c, end);
 }
 
 /* ---- effects of the session ---- */
@@ -376,6 +392,8 @@ static void publish_for_conn(struct broker_conn *c, const struct codec_msg *msg,
 
 static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_packet *packet)
 {
+    if (packet->type == CODEC_MQTT_PUBREL && session_pubrel_must_wait(c->session, packet))
+        return true;
     if (packet->type != CODEC_MQTT_PUBLISH)
         return broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet) ||
                (session_is_request(packet) && broker_subscribe_must_wait(c));
@@ -415,8 +433,8 @@ static bool read_ahead(struct broker_conn *c, struct str input, struct session_o
     while (c->is_open) {
         struct codec_mqtt_packet packet;
         size_t at = usec_min(c->client.ahead_bytes, input.n);
-        r = codec_mqtt_frame(str_view(input.p + at, input.n - at),
-                             session_packet_len_max(c->session), &packet);
+        r = codec_mqtt_frame_of(session_version(c->session), str_view(input.p + at, input.n - at),
+                                session_packet_len_max(c->session), &packet);
         if (r != 0 || packet.type == CODEC_MQTT_DISCONNECT)
             break;
         c->client.ahead_bytes += (uint32_t)packet.len;
@@ -515,8 +533,8 @@ static size_t handle_packets(struct broker_conn *c, const uint8_t *p, size_t n, 
     struct session_out *out = out_begin(c);
     while (session_is_ready(c->session)) {
         struct codec_mqtt_packet packet;
-        int r = codec_mqtt_frame(str_view(p + used, n - used), session_packet_len_max(c->session),
-                                 &packet);
+        int r = codec_mqtt_frame_of(session_version(c->session), str_view(p + used, n - used),
+                                    session_packet_len_max(c->session), &packet);
         if (unlikely(foreign))
             r = CODEC_MQTT_RC_MALFORMED_PACKET;
         if (r == CODEC_MQTT_E_MORE) {
@@ -633,6 +651,8 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
                          (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
     struct broker_closed closed = {*net_stream_peer(s), broker_loop_now(c->loop)};
     c->closed = mem_dup(&closed, sizeof closed);
+    if (!broker_conn_has_ended(c))
+        broker_given_up_note_stream(c, s);
     c->stream = NULL;
     broker_conn_ref(c); /* its end may finish its last requests */
     if (!broker_conn_has_ended(c)) {

@@ -16,6 +16,7 @@
 #include "broker/client/subscribe_priv.h"
 #include "broker/core/durability_priv.h"
 #include "broker/names.h"
+#include "broker/peer/contact_priv.h"
 #include "broker/report/report_priv.h"
 #include "net/random.h"
 
@@ -270,6 +271,7 @@ static struct broker_connect_state *connect_state_new(struct broker_conn *c, str
     if ((c->listener->auth.methods & (AUTH_CERTIFICATE | AUTH_PLUGIN | AUTH_HTTP)) &&
         net_stream_identity(c->stream, &who))
         state->auth.certificate = c->listener->auth.identity == AUTH_IDENTITY_CN ? who.cn : who.san;
+    state->auth.psk_identity = net_stream_psk_identity(c->stream);
     state->auth.client_id = client_id;
     if (c->listener->auth.methods & (AUTH_PLUGIN | AUTH_HTTP)) {
         (void)net_address_format(net_stream_peer(c->stream), state->address);
@@ -324,6 +326,13 @@ void broker_login_begin(struct broker_conn *c, const struct codec_mqtt_connect *
     char reference[BROKER_REFERENCE_MAX];
     struct session_event ev = {.type = SESSION_EV_REFUSED};
     if (broker_drain_refuses(c, &ev.refused, reference)) {
+        broker_conn_step(c, &ev);
+        return;
+    }
+    if (broker_contact_get(c->loop)->has_given_up) { /* not each listener can close */
+        ev.refused = (struct session_refused){.cause = SESSION_END_BY_SERVER,
+                                              .reason = CODEC_MQTT_RC_SERVER_UNAVAILABLE,
+                                              .why = BROKER_CONTACT_CUT_OFF};
         broker_conn_step(c, &ev);
         return;
     }

@@ -24,7 +24,8 @@ static bool peek_header(const struct broker_conn *c, size_t offset, struct codec
 {
     uint8_t bytes[FIXED_HEADER_MAX];
     size_t n = net_stream_peek(c->stream, offset, bytes, sizeof bytes);
-    int r = codec_mqtt_frame(str_view(bytes, n), packet_len_max(c), out);
+    int r = codec_mqtt_frame_of(session_version(c->session), str_view(bytes, n), packet_len_max(c),
+                                out);
     return (r == 0 || r == CODEC_MQTT_E_MORE) && out->len > 0;
 }
 
@@ -37,7 +38,8 @@ static bool peek_packet(const struct broker_conn *c, size_t offset, struct buf *
 
     uint8_t *copy = buf_reserve(bytes, packet->len);
     size_t n = net_stream_peek(c->stream, offset, copy, packet->len);
-    return codec_mqtt_frame(str_view(copy, n), packet_len_max(c), packet) == 0;
+    return codec_mqtt_frame_of(session_version(c->session), str_view(copy, n), packet_len_max(c),
+                               packet) == 0;
 }
 
 bool broker_overtake_next_answer(struct broker_conn *c, struct buf *bytes,

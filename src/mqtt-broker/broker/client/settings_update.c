@@ -19,6 +19,7 @@
 #include "broker/admit/account_priv.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/admit/join_priv.h"
+#include "broker/admit/limit_priv.h"
 #include "broker/admit/user_conns_priv.h"
 #include "broker/admit/will_rights_priv.h"
 #include "broker/client/subscribe_priv.h"
@@ -122,6 +123,8 @@ static void conn_update(struct broker_conn *c, struct merge_cache *cache)
     bool needed_grant = c->settings->value.queue_grant_required;
     bool permitted_slash = c->settings->value.client_id_slash_in_rules;
     conn_update_settings(c, cache);
+    if (c->is_open)
+        broker_limit_update_queue(c);
 
     bool has_other_rights = needed_grant != c->settings->value.queue_grant_required ||
                             permitted_slash != c->settings->value.client_id_slash_in_rules;
@@ -269,11 +272,20 @@ const struct auth_files *broker_auth_get(const struct broker *b)
     return b->loop[0].auth_files;
 }
 
+static void limits_set(struct broker_tenant *t, const struct broker_tenant_limits *limits)
+{
+    t->limits = *limits;
+    atomic_store_explicit(&t->memory.limit, limits->memory_max ? limits->memory_max : UINT64_MAX,
+                          memory_order_relaxed);
+}
+
 void broker_tenant_set(struct broker *b, struct str name, struct broker_settings *settings,
                        const struct broker_tenant_limits *limits)
 {
     struct broker_tenant *t = broker_tenant_find(b, name);
     if (t) {
+        if (limits) /* the loops apply them to their connections */
+            limits_set(t, limits);
         atomic_store_explicit(&t->is_removed, false, memory_order_relaxed);
         for (unsigned i = 0; i < b->loop_count; i++)
             update_send(b, i, t, settings, NULL);
@@ -281,6 +293,8 @@ void broker_tenant_set(struct broker *b, struct str name, struct broker_settings
         size_t n = b->tenant_count;
         must(n < countof(b->tenant));
         t = broker_tenant_new(name, (uint32_t)n, settings, b->loop_count, &b->memory);
+        if (limits)
+            limits_set(t, limits);
         b->tenant[n] = t;
         atomic_store_explicit(&b->tenant_count, n + 1, memory_order_release);
     }
@@ -288,11 +302,6 @@ void broker_tenant_set(struct broker *b, struct str name, struct broker_settings
     if (atomic_exchange_explicit(&t->durability, level, memory_order_relaxed) != level ||
         !b->stores)
         broker_durability_log(b, name, &settings->value);
-    if (!limits)
-        return;
-    t->limits = *limits;
-    atomic_store_explicit(&t->memory.limit, limits->memory_max ? limits->memory_max : UINT64_MAX,
-                          memory_order_relaxed);
 }
 
 void broker_tenant_remove(struct broker *b, struct broker_tenant *t)

@@ -476,6 +476,18 @@ static void group_joined(void *arg)
 
 /* ---- all filters of a packet ---- */
 
+/* A sensor may only publish, but its firmware subscribes too, and sends no reading after a refusal. MQTT 3.1 has
+ * no code for one. */
+static uint8_t deny(const struct broker_conn *c, struct filter_item *item,
+                    const struct session_sub *in, enum broker_result result)
+{
+    uint8_t code = result_set(item, result);
+    bool is_hidden =
+        c->settings->value.grant_denied_filters || session_version(c->session) == CODEC_MQTT_V31;
+    bool is_by_client = item->request->done == NULL;
+    return is_hidden && is_by_client && result == BROKER_E_NOT_AUTHORIZED ? in->qos : code;
+}
+
 /* Returns SESSION_SUB_PERFORM, or the reason code that refuses the filter. If the access rules
  * allow only a part of the topics, each message is checked. That is not possible for shared
  * subscriptions, as a message that the chosen member may not read would be lost to all members. */
@@ -490,7 +502,7 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
         return SESSION_SUB_PERFORM;
     if (broker_rights_deny_group(c, &in->filter)) {
         broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text, "");
-        return result_set(item, BROKER_E_NOT_AUTHORIZED);
+        return deny(c, item, in, BROKER_E_NOT_AUTHORIZED);
     }
     enum auth_acl_cover cover = broker_access_is_used(c)
                                     ? broker_access_subscribe(c, in, item->request->done != NULL)
@@ -499,7 +511,7 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
     if (cover != AUTH_ACL_NONE)
         return SESSION_SUB_PERFORM;
     broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text, broker_access_error_text(c));
-    return result_set(item, broker_access_refusal(c, AUTH_ACL_READ, in->filter.filter, in->qos));
+    return deny(c, item, in, broker_access_refusal(c, AUTH_ACL_READ, in->filter.filter, in->qos));
 }
 
 static void subscribe_one(struct broker_conn *c, struct filter_item *item,

@@ -11,6 +11,7 @@
 #include "broker/admit/rights_priv.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/given_up_priv.h"
 #include "broker/deliver/inbox_access_priv.h"
 #include "broker/deliver/member_qos2_priv.h"
 #include "broker/deliver/output_priv.h"
@@ -53,6 +54,7 @@ void broker_inbox_reader_begin(struct broker_conn *c, const struct stores_attach
     reader->qos0_acked_seq = reader->qos0_committed_seq = a->qos0_acked_seq;
     reader->head_seq = reader->deleted_seq = a->acked_seq + 1;
     broker_retained_resume(c, a);
+    broker_given_up_begin(c, a);
 }
 
 void broker_inbox_reader_stop(struct broker_conn *c)
@@ -71,7 +73,7 @@ void broker_inbox_reader_free(struct broker_conn *c)
     stores_fetched_free(&c->deliver.reader->ahead);
     (void)broker_pushed_skip_to(&c->deliver.reader->pushed, UINT64_MAX);
     mem_free(c->deliver.reader->offsets);
-    buf_deinit(&c->deliver.reader->skipped);
+    mem_free(c->deliver.reader->repeated);
     mem_free(c->deliver.reader);
 }
 
@@ -135,15 +137,8 @@ static bool is_replay_passed(const struct broker_conn *c, const struct stores_de
     return broker_retained_is_passed(c, d->msg);
 }
 
-/* 1 is in flight, 2 has expired, and 3 is sent. The next connection would take 2 for begun, and send it after 3. */
-static void note_skipped(struct broker_conn *c, const struct stores_delivery *d)
-{
-    if (d->qos > 0 && c->is_open && d->seq > session_head_seq(c->session))
-        buf_put(&c->deliver.reader->skipped, &d->seq, sizeof d->seq);
-}
-
 /* Passes one stored message to the session, and returns the result of session_deliver. A withheld
- * message (not readable, or an outdated retained one) is not sent, but leaves the queue too. A
+ * message (not readable, acknowledged before, or an outdated retained one) is not sent, but leaves the queue too. A
  * message that waits for the access service stays there as with E_FULL. */
 static int deliver_stored(struct broker_conn *c, const struct stores_delivery *in)
 {
@@ -154,7 +149,8 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     bool is_denied = verdict == BROKER_ACCESS_DENIED;
     if (is_denied && in->qos == 0)
         broker_deliver_record_denied(c, /*is_qos0=*/true);
-    bool is_withheld = is_denied || (is_replay && is_replay_passed(c, in));
+    bool is_finished = in->qos > 0 && session_is_finished(c->session, in->seq);
+    bool is_withheld = is_denied || is_finished || (is_replay && is_replay_passed(c, in));
     if (is_withheld && in->qos == 0)
         return SESSION_DELIVER_E_DROPPED;
     struct session_delivery d = {
@@ -177,7 +173,6 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     if (unlikely(is_replay) && r != SESSION_DELIVER_E_FULL)
         broker_retained_replay_done(c, in);
     if (r == SESSION_DELIVER_E_DROPPED) {
-        note_skipped(c, in);
         broker_deliver_flush_counts(c, &c->loop->deliver.out);
         broker_conn_mark_dirty(c);
     }
@@ -211,7 +206,8 @@ static bool check_can_send_qos0(struct broker_conn *c)
 {
     struct session_out *out = broker_output_prepare(c);
     broker_conn_request_drained(c, out);
-    return !session_awaits_suback(c->session) && !session_is_stalled(c->session, out);
+    return !session_awaits_suback(c->session) && !session_is_stalled(c->session, out) &&
+           !broker_retained_has_page(c);
 }
 
 /* Passes a QoS 0 message to the session. Returns false if it must be fetched again. */
@@ -407,6 +403,9 @@ static void continue_queue(struct broker_conn *c)
         if (reader->ahead_index == reader->ahead->count)
             stores_fetched_free(&reader->ahead);
     }
+    while (reader->ahead == NULL && session_is_finished(c->session, reader->next_seq))
+        reader->next_seq++;
+
     const struct stores_delivery *d;
     while ((d = broker_pushed_skip_to(&reader->pushed, reader->next_seq)) != NULL)
         if (!c->is_open || send_capacity(c) == 0 ||
@@ -437,6 +436,7 @@ void broker_inbox_reader_fetch(struct broker_conn *c)
         continue_queue(c);
     if (!c->is_open)
         return;
+    broker_retained_continue(c);
     if (reader->qos0_next_seq < reader->qos0_known_seq && reader->qos0_fetch == NULL &&
         check_can_send_qos0(c) && !waits_for_service(c, /*is_qos0=*/true)) {
         struct stores_session s = broker_inbox_of(c);
@@ -447,7 +447,6 @@ void broker_inbox_reader_fetch(struct broker_conn *c)
                          QOS0_FETCH_COUNT_MAX, fetch_qos0_done, c);
     }
     broker_backlog_update_behind(c);
-    broker_retained_continue(c);
 }
 
 /* Callback of stores_commit. A failure ends the connection, as the session may have another
@@ -509,8 +508,7 @@ static void hurry_commit(struct broker_conn *c)
 static void phases_take(struct broker_conn *c, const struct session_commit *commit,
                         struct stores_commit *out)
 {
-    struct buf *skipped = &c->deliver.reader->skipped;
-    size_t count_max = commit->rec_count + skipped->n / sizeof(uint64_t);
+    size_t count_max = commit->rec_count + commit->done_count;
     struct stores_msg_phase *phases =
         arena_alloc(net_loop_arena(c->loop->net), (count_max + 1) * sizeof(*phases));
     out->phases = phases;
@@ -518,13 +516,10 @@ static void phases_take(struct broker_conn *c, const struct session_commit *comm
         phases[out->phase_count++] =
             (struct stores_msg_phase){commit->rec_seq[i], STORES_PHASE_RECEIVED};
 
-    for (size_t at = 0; at < skipped->n; at += sizeof(uint64_t)) {
-        uint64_t seq;
-        memcpy(&seq, skipped->p + at, sizeof seq);
-        if (seq >= commit->head_seq)
-            phases[out->phase_count++] = (struct stores_msg_phase){seq, STORES_PHASE_DONE};
-    }
-    buf_deinit(skipped);
+    for (size_t i = 0; i < commit->done_count; i++)
+        if (commit->done_seq[i] >= commit->head_seq)
+            phases[out->phase_count++] =
+                (struct stores_msg_phase){commit->done_seq[i], STORES_PHASE_DONE};
 }
 
 /* Tells the inbox which messages the client has acknowledged since the last commit, and which have

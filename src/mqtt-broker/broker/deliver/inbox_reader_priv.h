@@ -26,8 +26,9 @@ struct broker_inbox_reader {
         uint64_t seq, offset;
     } * offsets;
     size_t offset_count, offset_cap;
-    struct buf
-        skipped; /* the uint64_t numbers of dropped messages behind one in flight, until the next commit */
+    /* The PUBRELs that this connection has begun with (given_up.c). */
+    struct stores_msg_phase *repeated;
+    size_t repeated_count;
     /* when the last message of QoS 1 or 2 for the session was published; 0: none yet */
     uint64_t last_delivered_hlc;
     /* If the session was present: the time of the attach, and known_seq then. Otherwise 0. */

@@ -11,8 +11,8 @@
  * 1. A replay either has a page in progress and holds its connection, or is in the list `waiting`.
  * 2. Retained messages fill at most half of any limit of a queue. The rest is for live messages.
  * 3. A subscription gets no retained message after a live message of the same topic with a higher version.
- * 4. Messages that were queued before the SUBSCRIBE come before a retained message of their QoS: a full
- *    queue may have dropped the current value.
+ * 4. A replay passes the stored messages of QoS 0: a device that wakes up for half a second needs its
+ *    settings more than old readings. If these have an older value, a recheck corrects it.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/retained_priv.h"
@@ -149,10 +149,18 @@ static bool is_backlog(const struct broker_conn *c, const struct stores_delivery
     return d->seq != 0 && d->seq < (d->qos > 0 ? all->backlog_seq : all->qos0_backlog_seq);
 }
 
-static bool has_qos0_backlog(const struct broker_conn *c)
+bool broker_retained_has_page(const struct broker_conn *c)
 {
-    return c->deliver.reader &&
-           c->deliver.reader->qos0_next_seq < c->deliver.replays->qos0_backlog_seq;
+    const struct broker_replays *all = c->deliver.replays;
+    return all && (all->first_page_bytes > 0 || all->has_later_page);
+}
+
+/* If the connection ends, a message in its queue returns to the inbox, behind the later ones that it has passed. */
+static bool would_pass_into_queue(const struct broker_conn *c, const struct session_out *out)
+{
+    const struct broker_inbox_reader *reader = c->deliver.reader;
+    return reader && reader->qos0_next_seq < reader->qos0_known_seq &&
+           session_is_stalled(c->session, out);
 }
 
 void broker_retained_replay_done(struct broker_conn *c, const struct stores_delivery *d)
@@ -334,7 +342,7 @@ static bool has_conn_room(struct broker_conn *c, uint8_t qos, size_t cost)
     if (!has_queued(c))
         c->deliver.replays->queued_bytes = 0;
     broker_conn_request_drained(c, out);
-    return !has_qos0_backlog(c) && c->deliver.replays->queued_bytes < QUEUED_BYTES_MAX &&
+    return !would_pass_into_queue(c, out) && c->deliver.replays->queued_bytes < QUEUED_BYTES_MAX &&
            session_has_spare_room(c->session, qos, cost, out);
 }
 
@@ -385,6 +393,8 @@ static void page_end(struct broker_retained *r)
                           usec_add(broker_loop_now(c->loop), RETRY_USEC));
     }
     broker_retained_continue(c);
+    if (c->deliver.reader)
+        broker_inbox_reader_fetch(c);
     broker_conn_packet_end(c);
 }
 
@@ -493,7 +503,7 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
 }
 
 /* Sends one retained message, stores it in the inbox, or skips it. Returns false if it must wait
- * for room (rule 2) or for earlier messages (rule 4). */
+ * for room (rule 2). */
 static bool deliver_retained(struct broker_retained *r, const struct codec_msg *msg)
 {
     struct broker_conn *c = r->conn;

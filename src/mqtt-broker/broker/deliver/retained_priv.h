@@ -61,3 +61,6 @@ void broker_retained_continue(struct broker_conn *c);
 
 /* Drops the waiting messages when the connection ends. */
 void broker_retained_drop(struct broker_conn *c);
+
+/* Tells whether retained messages for a SUBSCRIBE are being read or stored. */
+bool broker_retained_has_page(const struct broker_conn *c);

@@ -9,6 +9,8 @@
  * Other nodes also publish messages without the clean sessions of a node that they take for dead.
  * These connections end too: only that makes applications subscribe and read retained messages again.
  *
+ * A loop that stays without a quorum ends all connections, and its node closes its ports.
+ *
  * 1. A connection has moved only if another one of its client began after its CONNACK.
  * 2. Only a clean session with a subscription can miss a message.
  *
@@ -52,6 +54,25 @@ void broker_contact_disconnect(struct broker_loop *l, enum broker_missed who, us
     if (count > 0)
         log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.absent",
                  "%" PRIu64 " clients disconnected: " MISSED, count);
+}
+
+/* A device that waits for commands only pings. While this node answers, it never tries another one. */
+static void disconnect_all(struct broker_loop *l)
+{
+    uint64_t count = 0;
+    struct session_event ev = {.type = SESSION_EV_KICK,
+                               .kick = {.cause = SESSION_END_BY_SERVER,
+                                        .reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR,
+                                        .reason_string = STR(BROKER_CONTACT_CUT_OFF),
+                                        .why = BROKER_CONTACT_CUT_OFF}};
+    list_each_item (c, &l->conns, struct broker_conn, link) {
+        if (broker_conn_has_ended(c))
+            continue;
+        count += c->is_open;
+        broker_conn_step(c, &ev);
+    }
+    log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.absent",
+             "%" PRIu64 " clients disconnected: " BROKER_CONTACT_CUT_OFF, count);
 }
 
 /* The report takes the way of the messages behind it, so that each loop gets it before them. */
@@ -144,7 +165,9 @@ static struct contact_out step(struct broker_loop *l, struct contact_event ev)
     stores_hold_after(l->stores, l->peer.contact.present_until);
     if (l->peer.contact.round != round) /* a round begins with requests */
         net_timer_set(l->net, &l->peer.poll_timer, ev.now);
-    if (out.missed_before)
+    if (out.gives_up)
+        disconnect_all(l);
+    else if (out.missed_before)
         broker_contact_disconnect(l, BROKER_MISSED_BY_ALL, out.missed_before);
     return out;
 }

@@ -49,3 +49,5 @@ bool broker_contact_lacks_quorum(const struct broker_loop *l);
 void broker_contact_init(struct broker_loop *l);
 void broker_contact_start(struct broker_loop *l);
 void broker_contact_deinit(struct broker_loop *l);
+
+#define BROKER_CONTACT_CUT_OFF "this node has had no quorum for 30 seconds"

@@ -12,7 +12,6 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/exchange_priv.h"
 
-#include "base/hash.h"
 #include "base/mem.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/publish/admission_priv.h"
@@ -21,7 +20,6 @@
 #include "net/pace.h"
 
 #define PUBREL_USEC USEC_SEC
-#define CONTENT_SEED 0x636f6e74 /* fixed, because the hashes are stored */
 
 /* The routed messages of one connection whose PUBREL has not come, the oldest first. */
 struct broker_unreleased {
@@ -185,17 +183,11 @@ static void on_received(void *arg, const struct stores_exchange *exchange)
     broker_queue_meet(w, BROKER_NEED_EXCHANGE);
 }
 
-/* Never 0. */
-static uint32_t content_hash_of(const struct codec_msg *msg)
-{
-    return (uint32_t)hash_str(msg->payload, hash_str(msg->topic, CONTENT_SEED)) | 1u;
-}
-
 void broker_exchange_begin(struct broker_waiting *w, uint16_t packet_id)
 {
     struct stores_session s = broker_inbox_of(w->conn);
     struct stores_packet packet = {.id = packet_id,
-                                   .content = content_hash_of(w->msg),
+                                   .content = w->content,
                                    .is_dup = w->is_dup,
                                    .patience = broker_admission_commit_patience(w)};
     if (w->is_retain)

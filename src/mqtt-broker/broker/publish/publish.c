@@ -159,6 +159,7 @@ static int admit_and_route(struct broker_conn *c, const struct session_publish *
                                   .conn = c,
                                   .token = in->token,
                                   .msg = &msg,
+                                  .content = in->content,
                                   .is_dup = in->is_dup,
                                   .may_be_delivered = in->is_dup};
     route_or_queue(&p, in->is_stored ? in->packet_id : 0);

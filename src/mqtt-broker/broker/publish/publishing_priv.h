@@ -39,6 +39,7 @@ struct broker_waiting {
     uint32_t deliveries_left;
     uint32_t dropped; /* persistent sessions whose queue was full */
     enum broker_result result;
+    uint32_t content; /* as in struct session_publish */
     uint8_t qos;
     bool is_retain;
     bool is_dup;           /* the flag of its PUBLISH */
@@ -84,10 +85,11 @@ struct broker_publishing {
     struct broker_flows *flows;     /* without conn: those that have admitted it, or NULL */
     struct broker_waiting *waiting; /* NULL until the first delivery begins */
     size_t receiver_count;
-    uint64_t audience;             /* as in struct broker_targets */
-    size_t stored_count;           /* the number of persistent sessions among the receivers */
-    struct broker_lookup *lookup;  /* another node matched it; NULL: the index of this node did */
-    bool is_dup, may_be_delivered; /* for the waiting publish */
+    uint64_t audience;            /* as in struct broker_targets */
+    size_t stored_count;          /* the number of persistent sessions among the receivers */
+    struct broker_lookup *lookup; /* another node matched it; NULL: the index of this node did */
+    uint32_t content;             /* these three: for the waiting publish */
+    bool is_dup, may_be_delivered;
     bool is_continued_later;
     enum broker_result result;
 };

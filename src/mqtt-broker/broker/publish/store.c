@@ -68,13 +68,19 @@ static void early_insert_done(void *arg, const struct stores_inserted *r)
     mem_free(e);
 }
 
+static bool is_will(const struct broker_publishing *p)
+{
+    return p->done && p->done->is_needed;
+}
+
 /* Tells whether the message may be acknowledged before it is stored. Above EARLY_ACKED_BYTES_MAX
- * the publisher waits as with other tenants. */
+ * the publisher waits as with other tenants. A will has nobody to answer, and the birth of the next
+ * connection could pass it through another node. */
 static bool may_ack_early(const struct broker_publishing *p)
 {
     const struct session_settings *s =
         p->conn ? &p->conn->settings->value : &p->tenant->loop[p->loop->index].settings->value;
-    return broker_durability_of(p->loop->broker, s) == BROKER_DURABILITY_MEMORY &&
+    return broker_durability_of(p->loop->broker, s) == BROKER_DURABILITY_MEMORY && !is_will(p) &&
            !p->msg->is_dead_letter && p->loop->publish.early_acked_bytes < EARLY_ACKED_BYTES_MAX;
 }
 
@@ -121,7 +127,7 @@ struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
                                   .audience = p->audience,
                                   .cancel_group = p->token ? p->conn->conn_id : 0,
                                   .has_copies = stores_copies(p),
-                                  .is_will = p->done && p->done->is_needed};
+                                  .is_will = is_will(p)};
 }
 
 /* Ends a delivery to inboxes with the result of stores_insert. */

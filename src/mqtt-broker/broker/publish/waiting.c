@@ -57,6 +57,7 @@ struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p)
     w->is_retain = p->msg->is_retain;
     w->may_be_delivered = p->may_be_delivered;
     w->is_dup = p->is_dup;
+    w->content = p->content;
     w->len = p->msg->topic.n + p->msg->payload.n;
     w->began = broker_loop_now(p->loop);
     w->patience = broker_admission_patience(p->conn);

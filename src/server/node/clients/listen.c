@@ -76,12 +76,14 @@ static int listener_tls_new(const struct node *n, const struct node_conf_listene
     }
     struct net_tls_conf conf = {
         .is_server = true,
-        .cert_file = l->cert,
+        .cert_file = node_null_if_empty(l->cert),
         .key_file = l->key,
         .alt_cert_file = node_null_if_empty(l->alt_cert),
         .alt_key_file = l->alt_key,
         .ca_file = node_null_if_empty(l->ca),
         .crl_file = node_null_if_empty(l->crl),
+        .psk_file = node_null_if_empty(l->psk),
+        .psk_hint = node_null_if_empty(l->psk_hint),
         .verify = strcmp(l->client_auth, "REQUIRE") == 0    ? NET_TLS_VERIFY_REQUIRED
                   : strcmp(l->client_auth, "OPTIONAL") == 0 ? NET_TLS_VERIFY_OPTIONAL
                                                             : NET_TLS_VERIFY_NONE,
@@ -195,6 +197,7 @@ static unsigned parse_auth_methods(const char *list)
     while (str_next(&all, ',', &one))
         m |= str_eq(one, STR("password"))      ? (unsigned)AUTH_PASSWORD
              : str_eq(one, STR("certificate")) ? (unsigned)AUTH_CERTIFICATE
+             : str_eq(one, STR("psk"))         ? (unsigned)AUTH_PSK
              : str_eq(one, STR("plugin"))      ? (unsigned)AUTH_PLUGIN
              : str_eq(one, STR("jwt"))         ? (unsigned)AUTH_JWT
              : str_eq(one, STR("http"))        ? (unsigned)AUTH_HTTP
@@ -243,6 +246,7 @@ static void net_conf_init(struct node *n, const struct node_conf *c,
         .proxy_from = range,
         .proxy_from_count = range_count,
         .limits.read_bytes_per_sec = (uint64_t)value_or_default(l->bandwidth, c->mqtt_bandwidth),
+        .limits.tls_record_bytes = (size_t)l->tls_record_bytes,
         .log = n->log,
     };
 }
@@ -318,7 +322,7 @@ void node_listen_update(struct node *n)
 {
     /* A node that has started without a quorum may lack bans, and admits nobody. */
     bool takes_clients = n->is_ready && !n->is_drained && n->tenants.are_loaded &&
-                         stores_accounts_are_current(n->stores);
+                         stores_accounts_are_current(n->stores) && !broker_is_cut_off(n->broker);
     n->ports.error = broker_listen_set_closed(n->broker, !takes_clients);
     n->ports.are_open = takes_clients && n->ports.error == 0;
 }

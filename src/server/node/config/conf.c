@@ -389,6 +389,9 @@ static void check_auth(struct node_conf *c, const struct node_conf_listener *l)
                 node_conf_error(
                     c, l->origin,
                     "auth has \"certificate\", but clientAuth is NONE: use OPTIONAL or REQUIRE");
+        } else if (str_eq(one, STR("psk"))) {
+            if (!l->psk[0])
+                node_conf_error(c, l->origin, "auth has \"psk\", but pskFile is not set");
         } else if (str_eq(one, STR("plugin"))) {
             if (!c->plugins[0])
                 node_conf_error(c, l->origin, "auth has \"plugin\", but plugins names none");
@@ -428,7 +431,7 @@ static void check_no_tls(struct node_conf *c, const struct node_conf_listener *l
         {"certFile", l->cert[0]},        {"keyFile", l->key[0]},
         {"altCertFile", l->alt_cert[0]}, {"trustCertsFile", l->ca[0]},
         {"crlFile", l->crl[0]},          {"clientAuth", strcmp(l->client_auth, "NONE") != 0},
-        {"serverNames", l->sni[0]}};
+        {"serverNames", l->sni[0]},      {"pskFile", l->psk[0]}};
     for (size_t i = 0; i < countof(tls_key); i++)
         if (tls_key[i].is_given)
             node_conf_error(c, l->origin, "%s is given, but kind is \"%s\": use tls or wss",
@@ -460,7 +463,8 @@ static void check_listener(struct node_conf *c, const struct node_conf_listener 
     if (strcmp(l->kind, "unix") == 0 && l->address[0] != '/')
         node_conf_error(c, l->origin, "address is \"%s\", but a unix socket needs a path from /",
                         l->address);
-    if (is_tls && (!l->cert[0] || !l->key[0]))
+    bool has_only_psks = l->psk[0] && !l->cert[0] && !l->key[0];
+    if (is_tls && (!l->cert[0] || !l->key[0]) && !has_only_psks)
         node_conf_error(c, l->origin, "kind is \"%s\": certFile and keyFile are needed", l->kind);
     if (!is_tls)
         check_no_tls(c, l);
@@ -474,6 +478,9 @@ static void check_listener(struct node_conf *c, const struct node_conf_listener 
         node_conf_error(c, l->origin, "altCertFile and altKeyFile are needed together");
     check_file_readable(c, l->origin, "trustCertsFile", l->ca);
     check_file_readable(c, l->origin, "crlFile", l->crl);
+    check_file_readable(c, l->origin, "pskFile", l->psk);
+    if (strlen(l->psk_hint) > NET_TLS_PSK_HINT_MAX)
+        node_conf_error(c, l->origin, "pskHint is longer than %d bytes", NET_TLS_PSK_HINT_MAX);
     if (strcmp(l->client_auth, "NONE") != 0 && !l->ca[0])
         node_conf_error(
             c, l->origin,

@@ -56,7 +56,7 @@ static void raise_obstacles(const struct node *n, struct alarm_list *out)
         raise_not_joined(n, out);
     /* a node that leads its ranges alone after the loss of all others is ready */
     if (n->cluster_view &&
-        (cluster_is_isolated(n->cluster_view[0]) ||
+        (cluster_is_isolated(n->cluster_view[0]) || broker_is_cut_off(n->broker) ||
          (n->kv && !kv_is_ready(n->kv) && cluster_is_minority(n->cluster_view[0]))))
         (void)alarm_raise(out, ALARM_NODE_ISOLATED, NULL);
 }

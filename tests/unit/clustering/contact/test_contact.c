@@ -264,14 +264,19 @@ START_TEST(partial_index_has_contact_with_a_majority)
 }
 END_TEST
 
-START_TEST(long_partition_ends_clean_sessions_if_members_are_dead)
+START_TEST(long_partition_ends_all_service_if_members_are_dead)
 {
+    seen.has_majority = true;
     seen.is_index_current = false;
     seen.dead = (size_t)_i;
     run(30 * SEC);
-    ck_assert_uint_eq(missed_before, 0);
+    ck_assert(!c.has_given_up);
     run(500 * MS);
-    ck_assert_uint_eq(missed_before, _i ? seen.now : 0);
+    ck_assert_int_eq(c.has_given_up, _i);
+
+    seen.is_index_current = true;
+    run(500 * MS);
+    ck_assert(!c.has_given_up);
 }
 END_TEST
 
@@ -282,7 +287,7 @@ START_TEST(view_stays_unreliable_when_clean_sessions_end)
     seen.dead = 2;
     seen.changed_at = USEC_NEVER;
     run(30 * SEC + 500 * MS);
-    ck_assert_uint_eq(missed_before, seen.now);
+    ck_assert(c.has_given_up);
     ck_assert(!contact_is_view_reliable(&c, seen.now));
 
     cut_off(SEC);
@@ -446,7 +451,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, view_of_an_unresponsive_node_is_not_reliable);
     tcase_add_test(t, failed_link_to_a_leader_leaves_the_view_reliable);
     tcase_add_test(t, partial_index_has_contact_with_a_majority);
-    tcase_add_loop_test(t, long_partition_ends_clean_sessions_if_members_are_dead, 0, 2);
+    tcase_add_loop_test(t, long_partition_ends_all_service_if_members_are_dead, 0, 2);
     tcase_add_test(t, view_stays_unreliable_when_clean_sessions_end);
     tcase_add_test(t, long_hang_ends_clean_sessions);
     tcase_add_loop_test(t, clean_sessions_end_if_a_process_cannot_report, 0, 3);

@@ -141,8 +141,8 @@ static bool is_closed_by_broker(void)
     for (usec_t end = net_clock_now() + WAIT_USEC;; net_loop_turn(loop, USEC_MSEC)) {
         char byte;
         ssize_t r = recv(fd, &byte, 1, MSG_DONTWAIT | MSG_PEEK);
-        if (r >= 0)
-            return r == 0;
+        if (r >= 0 || errno == ECONNRESET)
+            return r <= 0;
         ck_assert_msg(errno == EAGAIN && net_clock_now() < end, "no answer");
     }
 }
