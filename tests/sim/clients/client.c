@@ -67,6 +67,11 @@ static void connection_fail(struct sim_client *c, const char *name, uint32_t cod
     c->deadline += pause + c->profile->retry_usec;
 }
 
+void client_reconnect(struct sim_client *c)
+{
+    connection_fail(c, "closed", 0);
+}
+
 void client_move(struct sim_client *c, const struct action *a)
 {
     bool stays_open = a->leave == LEAVE_OPEN && c->state == CLIENT_CONNECTED && c->ping_count == 0;

@@ -47,6 +47,7 @@ struct sim_client {
     struct list sent, received; /* open exchanges */
     struct list acks;           /* of the messages that it works on */
     uint32_t sent_count, last_id;
+    uint32_t skipped[2]; /* the messages of HABIT_SKIPS; 0: none yet */
 };
 
 /* ---- client.c ---- */
@@ -62,6 +63,9 @@ bool client_is_at_rest(const struct sim_client *c);
 /* It ends its connection, and the next one goes to the node of the action. */
 void client_move(struct sim_client *c, const struct action *a);
 void client_leave(struct sim_client *c, const struct action *a);
+
+/* It takes a packet for an error, closes the connection, and tries the next node. */
+void client_reconnect(struct sim_client *c);
 
 /* It closes its connection and forgets its tasks. */
 void client_switch_off(struct sim_client *c);

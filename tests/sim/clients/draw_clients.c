@@ -71,10 +71,14 @@ static void profile_draw(struct drawing *d, struct profile *p)
     p->keeps_pubrecs = draw_percent(d, 50);
     p->is_visitor = draw_percent(d, 15);
     p->retry_usec = draw_scale(d, USEC_MSEC, 2 * USEC_SEC);
-    if (p->version == 4)
+    if (p->version == 4) {
+        p->habit = DRAW_ONE_OF(d, enum habit, HABIT_NONE, HABIT_NONE, HABIT_NONE, HABIT_SKIPS,
+                               HABIT_FORGETS);
         return;
+    }
 
     p->receive_max = DRAW_ONE_OF(d, uint32_t, 0, 0, 0, 5, 20);
+    p->habit = p->receive_max == 5 && draw_percent(d, 50) ? HABIT_STRICT : HABIT_NONE;
     p->packet_max = draw_percent(d, 8) ? 1000 : 0;
     p->will_delay_sec = DRAW_ONE_OF(d, uint32_t, 0, 0, 0, 0, 3);
 }

@@ -66,6 +66,10 @@ void exchanges_publish(struct sim_client *c, struct history_line line)
 {
     uint32_t id = 0;
     line.message = ++play.message_count;
+
+    /* Two empty messages have the same content, so the second would be a repetition. */
+    if (c->profile->habit == HABIT_FORGETS && line.qos == 2 && line.size == 0)
+        line.qos = 1;
     if (line.qos > 0) {
         id = exchange_add(&c->sent, publish_id(c), line)->id;
         c->sent_count++;
@@ -76,6 +80,11 @@ void exchanges_publish(struct sim_client *c, struct history_line line)
 
 void exchanges_repeat(struct sim_client *c)
 {
+    if (c->profile->habit == HABIT_FORGETS) {
+        exchanges_free(&c->sent);
+        c->sent_count = 0;
+    }
+
     list_each_item (x, &c->sent, struct exchange, link) {
         if (x->is_released) {
             wire_put_ack(&c->out, PACKET_PUBREL, x->id);
@@ -119,6 +128,24 @@ static void answer_receive(struct sim_client *c, const struct packet *p)
     c->sent_count--;
 }
 
+/* A worker that skips a job would hold it for ever. */
+static bool check_skips(struct sim_client *c, const struct packet *p)
+{
+    if (c->profile->habit != HABIT_SKIPS || p->qos != 1 || p->message % 4 != 1 ||
+        str_has_prefix(p->topic, STR("job/")))
+        return false;
+
+    for (size_t i = 0; i < countof(c->skipped); i++) {
+        if (c->skipped[i] == 0 && !p->has_retain) {
+            c->skipped[i] = p->message;
+            return true;
+        }
+        if (c->skipped[i] == p->message)
+            return p->is_dup;
+    }
+    return false;
+}
+
 static void publish_receive(struct sim_client *c, const struct packet *p)
 {
     struct history_line line = {.kind = HISTORY_RECEIVE,
@@ -140,7 +167,7 @@ static void publish_receive(struct sim_client *c, const struct packet *p)
             (void)exchange_add(&c->received, p->id, line);
     }
 
-    if (p->qos > 0)
+    if (p->qos > 0 && !check_skips(c, p))
         exchange_add(&c->acks, p->id, line)->due_at = usec_add(sys_now(), c->profile->ack_usec);
 }
 
@@ -151,6 +178,10 @@ void exchanges_receive(struct sim_client *c, const struct packet *p)
         publish_receive(c, p);
     } else if (p->type == PACKET_PUBREL) {
         struct exchange *x = exchange_find(&c->received, p->id);
+        if (!x && c->profile->habit == HABIT_STRICT) {
+            client_reconnect(c);
+            return;
+        }
         if (x)
             exchange_free(x);
         wire_put_ack(&c->out, PACKET_PUBCOMP, p->id);

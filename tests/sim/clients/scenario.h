@@ -18,6 +18,14 @@
 #define JOB_FILTER "job/#"
 #define SPARE_FILTER "spare" /* no message has this topic */
 
+/* What some firmware does against the standard. */
+enum habit {
+    HABIT_NONE,
+    HABIT_SKIPS,   /* PubSubClient: no PUBACK for a few messages, as if they were too long */
+    HABIT_FORGETS, /* Paho Embedded C: it repeats nothing, and its packet identifiers begin anew */
+    HABIT_STRICT,  /* coreMQTT: it ends the connection at a PUBREL that it does not know */
+};
+
 /* How a client behaves for all its life. */
 struct profile {
     uint32_t version;
@@ -35,8 +43,9 @@ struct profile {
     usec_t patience_usec; /* for a CONNACK */
     usec_t retry_usec;    /* until it connects again */
     uint32_t refusal_percent; /* of its jobs, which it answers with an error */
-    bool is_visitor;          /* it subscribes to its group with QoS 0 */
-    const char *group;        /* its only filter for jobs, or NULL */
+    enum habit habit;
+    bool is_visitor;   /* it subscribes to its group with QoS 0 */
+    const char *group; /* its only filter for jobs, or NULL */
 };
 
 struct settings {

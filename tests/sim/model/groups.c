@@ -245,15 +245,6 @@ static void check_visitors(struct model *m, const struct group *g, const struct 
     }
 }
 
-/* Tells whether the node has certainly got the acknowledgement, and has had the time to store it. */
-static bool is_settled(const struct model *m, const struct delivery *d)
-{
-    usec_t done_at = d->line->qos == 0 ? d->line->at : turn_at(d->connection, d->acknowledged_at);
-    usec_t at = usec_add(done_at, MODEL_PROMPT_USEC);
-    return !(d->is_returned && is_queue(d->group)) && at < d->connection->ended_at &&
-           !d->connection->has_stalled && is_healthy(m, (struct span){d->message->effect.from, at});
-}
-
 /* QUEUES, "Rewinding": "The kept messages from that time on wait again". And `queue set` "delivers the
  * messages in flight again". */
 static bool may_be_rewound(const struct model *m, const struct delivery *d)
@@ -278,7 +269,7 @@ static void check_repetitions(struct model *m, const struct group *g, const stru
             kept_until(g, first->line->at) < d->line->at)
             first = NULL;
         if (first && first->line->qos == 2 && is_one_exchange && !is_will(msg) && !may_be_earlier &&
-            !may_be_interrupted(m, first, d->line->at))
+            !may_be_interrupted(m, first, d->line->at) && !may_be_refused_unseen(m, msg))
             model_report(m, d->line->at,
                          msg->send_count > 1 ? "twice: QoS 2, repeated publish"
                                              : "twice: group, QoS 2",

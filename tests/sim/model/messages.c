@@ -63,6 +63,13 @@ bool may_be_interrupted(const struct model *m, const struct delivery *d, usec_t 
            has_fault_named(m, "restore", (struct span){d->line->at, until});
 }
 
+/* GUARANTEES, "The rule": "A refused message that the publisher sends again is a new one". */
+bool may_be_refused_unseen(const struct model *m, const struct message *msg)
+{
+    return msg->send_count > 1 && msg->connection->connect->version == 5 &&
+           has_fault_named(m, "full-queues", msg->effect);
+}
+
 bool has_rival(const struct message *msg, struct span s)
 {
     array_each (other, msg->topic->messages)
@@ -225,4 +232,13 @@ void messages_derive(struct model *m)
             d->may_be_copy = may_be_copy(d);
             d->asked_at = asked_at(d);
         }
+}
+
+bool is_settled(const struct model *m, const struct delivery *d)
+{
+    usec_t done_at = d->line->qos == 0 ? d->line->at : turn_at(d->connection, d->acknowledged_at);
+    usec_t at = usec_add(done_at, MODEL_PROMPT_USEC);
+    bool is_back_in_queue = d->is_returned && d->group && d->group->declared_at != USEC_NEVER;
+    return !is_back_in_queue && at < d->connection->ended_at && !d->connection->has_stalled &&
+           is_healthy(m, (struct span){d->message->effect.from, at});
 }

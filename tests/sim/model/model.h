@@ -323,6 +323,12 @@ bool is_left_behind(const struct model *m, const struct message *msg);
 /* Tells whether a restore may have interrupted the exchange of QoS 2 of this delivery before then. */
 bool may_be_interrupted(const struct model *m, const struct delivery *d, usec_t until);
 
+/* Tells whether the node has certainly got the acknowledgement, and has had the time to store it. */
+bool is_settled(const struct model *m, const struct delivery *d);
+
+/* Tells whether a full queue may have refused it with a PUBREC that its publisher has not read. */
+bool may_be_refused_unseen(const struct model *m, const struct message *msg);
+
 /* Tells whether another client may have written a retained message to its topic in the span. */
 bool has_rival(const struct message *msg, struct span s);
 

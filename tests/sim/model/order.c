@@ -58,14 +58,27 @@ static bool must_precede(const struct model *m, const struct message *early,
            (!may_be_late(m, early) || is_left_behind(m, early));
 }
 
+/* DIFFERENCES, "Delivery": after the failure of its node, a session "can get an expired message
+ * that this node had skipped". */
+static bool may_have_been_skipped(const struct model *m, const struct delivery *d)
+{
+    return d->line->dup && may_have_expired(d->message, d->line->at) &&
+           !is_healthy(m, (struct span){d->message->effect.from, d->line->at});
+}
+
 /* The first PUBLISH may have come before the subscription or to a full queue, or may have expired or been purged.
  * With QoS 0, it may have been lost with a connection. The client then gets only the duplicate. */
 static bool may_be_duplicate(const struct model *m, const struct delivery *d)
 {
     const struct message *msg = d->message;
-    if (m->queue_limit != 0 || may_have_expired(msg, d->line->at) || d->line->qos == 0 ||
-        may_be_purged(m, d->connection->client, (struct span){msg->effect.from, d->line->at}))
+
+    /* In a failure, the node repeats a message of QoS 1 whose answer it has lost. */
+    bool is_repeated = msg->send_count > 1 || (msg->line->qos == 1 && !is_healthy(m, msg->effect));
+    if (d->line->qos == 0)
         return msg->send_count > 1;
+    if (m->queue_limit != 0 || may_have_expired(msg, d->line->at) ||
+        may_be_purged(m, d->connection->client, (struct span){msg->effect.from, d->line->at}))
+        return is_repeated || may_have_been_skipped(m, d);
 
     bool is_own = d->connection->client == msg->connection->client;
     array_each (sub, d->connection->client->subscriptions)
@@ -73,7 +86,7 @@ static bool may_be_duplicate(const struct model *m, const struct delivery *d)
             !sub->group && sub->line->qos >= d->line->qos &&
             filter_matches(sub->filter, d->line->topic))
             return false;
-    return msg->send_count > 1;
+    return is_repeated;
 }
 
 /* LIMITS, "Links that fail": publishers stop waiting for a node that has failed, and its subscribers of QoS 0 "can

@@ -208,8 +208,7 @@ static bool may_need_copy(const struct delivery *copy)
     struct span way = {usec_until(CLOCK_ERROR_USEC, copy->message->effect.from), copy->line->at};
     for (const struct connection *c = client->first; c; c = c->next) {
         struct span opening = {c->connect->at, usec_min(c->accepted_at, c->ended_at)};
-        bool has_ended_behind = c->deliveries.count > 0 && span_has(way, c->ended_at);
-        if (has_ended_behind ||
+        if (span_has(way, c->ended_at) || /* it may have left what it was sent unread */
             spans_meet((struct span){way.from, copy->message->effect.until}, opening))
             return true;
     }
@@ -237,7 +236,8 @@ static void check_repetition(struct model *m, const struct delivery *d,
                        ? "twice: copy of a message on its way"
                        : "twice: copy before the original",
                    "after a copy of it with QoS 0");
-    } else if (is_exactly_once(d, first) && !may_be_interrupted(m, first, d->line->at)) {
+    } else if (is_exactly_once(d, first) && !may_be_interrupted(m, first, d->line->at) &&
+               !may_be_refused_unseen(m, msg)) {
         REPORT(m, d, msg->send_count > 1 ? "twice: QoS 2, repeated publish" : "twice: QoS 2",
                "a second time");
     } else if (is_will(msg) && is_same_connection) {
@@ -247,6 +247,9 @@ static void check_repetition(struct model *m, const struct delivery *d,
         /* GUARANTEES, "The rule": "The broker duplicates no published message while no node or connection fails". */
         REPORT(m, d, is_will(msg) ? "twice: will, at the next connection" : "twice",
                "a second time, although nothing has failed");
+    } else if (msg->send_count == 1 && is_healthy(m, between) && is_settled(m, first)) {
+        /* CLIENTS, "Messages in flight": "Each acknowledgement counts by itself". */
+        REPORT(m, d, "twice: acknowledged", "although it has acknowledged it");
     }
 }
 
