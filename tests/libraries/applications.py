@@ -16,6 +16,7 @@ BUILD = os.path.join(TOP, "build/libraries")
 JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx64m", "-cp", f"{BUILD}/classes:{BUILD}/jars/*")
 GO = (BUILD + "/go-program",)
 PYTHON = (BUILD + "/venv/bin/python", SOURCES + "/python/program.py")
+MICROPYTHON = ("env", f"MICROPYPATH={BUILD}/micropython/lib", BUILD + "/micropython/bin/micropython", SOURCES + "/micropython/program.py")
 NODE = ("env", "NODE_PATH=" + NODE_MODULES, "node", SOURCES + "/js/program.js")
 
 
@@ -46,6 +47,7 @@ LIBRARIES = (
     Library("paho-python", 5, PYTHON, has_host_list=False),
     Library("mqttjs", 3, NODE),
     Library("mqttjs", 5, NODE),
+    Library("umqtt", 3, MICROPYTHON, qos_levels=(1,), has_connack_timeout=False),
 )
 
 

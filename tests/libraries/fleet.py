@@ -26,7 +26,7 @@ HAPROXY = """listen bilrost
     option redispatch 1
     option httpchk GET /readyz
     http-check expect status 200
-    default-server inter 2s fall 2 rise 2 check
+    default-server inter 2s fall 2 rise 2 check on-marked-down shutdown-sessions
     server n1 127.0.0.1:{0.port} port {0.api}
     server n2 127.0.0.1:{1.port} port {1.api} backup
     server n3 127.0.0.1:{2.port} port {2.api} backup
