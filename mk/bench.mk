@@ -38,6 +38,9 @@ bench-backlog: all ## written bytes, fill and drain of large backlogs, beside re
 	@scripts/bench/backlog
 bench-overload: all ## twice and ten times the capacity of three nodes: throughput, latency of light clients, memory
 	@scripts/bench/overload
+bench-records: all ## what short TLS records cost in a fan-out
+	scripts/bench/records
+
 bench-broadcast: all ## commands for 100000 and 1000000 stored sessions on three nodes, and a firmware for 15000 readers with TLS
 	@scripts/bench/broadcast
 bench-recovery: all ## a queue of MB=500 megabytes under load: time, memory and disk space to replace a node, back up, restore and drain
@@ -60,5 +63,5 @@ bench-scaling: all ## processor time per message of the busiest node, with 1, 3,
 bench-versions: all ## three nodes of this version beside three of the one that is built in TREE=DIRECTORY
 	@scripts/bench/versions $(TREE)
 
-.PHONY: bench-mapping bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
+.PHONY: bench-records bench-mapping bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
   bench-broadcast bench-import bench-backlog bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-return bench-sites

@@ -17,7 +17,7 @@ BILROSTD, MOSQUITTO = os.environ.get("BILROSTD", "build/bilrostd"), "mosquitto"
 # The default of 2,000 new connections per second would only make the run longer.
 CONF = """data_dir = "{dir}/data";
 listeners = ({{ kind = "tcp"; address = "127.0.0.1:{port}"; auth = ["anonymous"]; }},
-  {{ kind = "tls"; address = "127.0.0.1:{tls_port}"; auth = ["anonymous"]; certFile = "{dir}/cert"; keyFile = "{dir}/key"; }});
+  {{ kind = "tls"; address = "127.0.0.1:{tls_port}"; auth = ["anonymous"]; certFile = "{dir}/cert"; keyFile = "{dir}/key"; {tls_keys} }});
 apiServerConfig: {{ enable = false; }};
 mqttServiceConfig: {{ server: {{ maxConnPerSec = 0; }}; }};
 """
@@ -81,8 +81,8 @@ class Broker:
         host = ["--host", "127.0.0.1:%d" % (self.tls_port if is_tls else self.port)] + ["--insecure"] * is_tls
         return ["build/bilrost-bench", *arguments.split(), *host, "--pid", str(self.pid), *self.other_nodes.split(), "--json"]
 
-    def bench(self, arguments: str) -> dict[str, float]:
-        ended = subprocess.run(self.bench_command(arguments), stdout=subprocess.PIPE, text=True, check=False)
+    def bench(self, arguments: str, is_tls: bool = False) -> dict[str, float]:
+        ended = subprocess.run(self.bench_command(arguments, is_tls), stdout=subprocess.PIPE, text=True, check=False)
         if ended.returncode != 0:
             sys.exit("bilrost-bench %s has failed at port %d: %s" % (arguments, self.port, ended.stdout))
         return dict(json.loads(ended.stdout))
@@ -107,16 +107,16 @@ def write_certificate(certificate: str, key: str) -> None:
                     "/CN=bench", "-keyout", key, "-out", certificate], check=True, capture_output=True)
 
 
-def bilrostd_command(program: str, where: str, port: int, tls_port: int) -> list[str]:
+def bilrostd_command(program: str, where: str, port: int, tls_port: int, tls_keys: str = "") -> list[str]:
     write_certificate(where + "/cert", where + "/key")
     os.mkdir(where + "/data")
     with open(where + "/conf", "w") as f:
-        f.write(CONF.format(dir=where, port=port, tls_port=tls_port))
+        f.write(CONF.format(dir=where, port=port, tls_port=tls_port, tls_keys=tls_keys))
     return [program, "-c", where + "/conf", "-D", "log_level=error"]
 
 
 @contextlib.contextmanager
-def new_broker(program: str) -> Iterator[Broker]:
+def new_broker(program: str, tls_keys: str = "") -> Iterator[Broker]:
     """`program` is MOSQUITTO, or a bilrostd, which gets a data directory and the default settings."""
     with socket.create_server(("127.0.0.1", 0)) as plain, socket.create_server(("127.0.0.1", 0)) as tls:
         port, tls_port = plain.getsockname()[1], tls.getsockname()[1]
@@ -124,7 +124,7 @@ def new_broker(program: str) -> Iterator[Broker]:
         is_ours = program != MOSQUITTO
         # Without this setting, mosquitto waits 40 ms for a TCP acknowledgement in each window of publishes.
         mosquitto = ["scripts/bench/mosquitto", where, str(port), "set_tcp_nodelay true"]
-        command = bilrostd_command(program, where, port, tls_port) if is_ours else mosquitto
+        command = bilrostd_command(program, where, port, tls_port, tls_keys) if is_ours else mosquitto
         process = cleanup.enter_context(subprocess.Popen(command, stderr=None if is_ours else subprocess.DEVNULL))
         cleanup.callback(process.kill)
         broker = Broker(port, tls_port, process.pid, cleanup)
