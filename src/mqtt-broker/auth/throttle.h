@@ -7,7 +7,7 @@
  * | failures of one client (address, user name, client identifier) | 10 | one a second |
  * | failures with one address, user name and password | 10 | one a second |
  * | different failures of one address | 100 | five a second |
- * | different failures of one user name, from all addresses | 20 | logins of an address or client that has just failed wait |
+ * | different failures of one user name, from all addresses | 20 | those who have just failed wait |
  * | lost connections of one client identifier | 20, or one in three seconds | half a second |
  *
  * A client that has logged in during the last day is known, and waits for its own failures only. So

@@ -452,7 +452,7 @@ int broker_listen_set_closed(struct broker *b, bool is_closed)
 
 bool broker_is_cut_off(const struct broker *b)
 {
-    return b->loop[0].peer.contact.has_given_up;
+    return broker_contact_get(&b->loop[0])->has_given_up;
 }
 
 void broker_listen_stop(struct broker *b, size_t i)

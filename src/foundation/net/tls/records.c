@@ -3,7 +3,7 @@
  * Many devices have a buffer of 2 to 4 KB for a record, and do not say so.  Their makers keep each
  * message below that.  A device that returns to ten waiting commands must not get them in one record.
  *
- * 1. A record ends with a message if it can: lwIP cannot read a topic that comes in two parts.
+ * 1. A record ends with a message if it can: lwIP cannot read a header that comes in two parts.
  * 2. A long message gets a long record.  A peer that is still there afterwards has shown that it takes
  *    that length, and further messages are joined up to it. */
 #include "net/tls/records_priv.h"

@@ -114,7 +114,7 @@ void broker_connect_detach(struct broker_conn *c)
         return;
     }
     state_set(c, BROKER_CONN_DETACHING);
-    broker_given_up_note_end(c);
+    broker_given_up_note_end(c, c->client.end_cause);
     struct stores_session s = broker_inbox_of(c);
     struct stores_detach d = {
         .expiry_sec = c->client.detach_expiry_sec,

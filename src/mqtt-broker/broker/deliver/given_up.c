@@ -63,9 +63,8 @@ static void on_given_up(void *arg, enum outcome outcome)
     broker_conn_unref(c);
 }
 
-void broker_given_up_note_end(struct broker_conn *c)
+void broker_given_up_note_end(struct broker_conn *c, enum session_end_cause cause)
 {
-    enum session_end_cause cause = c->client.end_cause;
     const struct stores_msg_phase *ignored = find_ignored(c);
     if (!ignored || (cause != SESSION_END_BY_CLIENT && cause != SESSION_END_CLIENT_CHANNEL_ERROR))
         return;

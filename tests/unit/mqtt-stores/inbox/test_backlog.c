@@ -450,6 +450,41 @@ START_TEST(fetch_counts_the_bytes_of_shared_messages)
 }
 END_TEST
 
+START_TEST(finished_messages_behind_a_skipped_one_share_one_row)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct inbox_attach a = attach_of("device", 1);
+    struct inbox_ref ref = attach(&w, &a);
+    for (uint64_t seq = 1; seq <= 9; seq++)
+        ck_assert_uint_eq(insert(&w, &ref, 1, "m", 0, 0), INBOX_OK);
+
+    size_t row_count = w.r.row_count;
+    static const uint64_t done[] = {2, 3, 4, 5, 3, 7, 8}; /* 1 and 6 are skipped */
+    for (size_t i = 0; i < countof(done); i++)
+        ck_assert_uint_eq(commit(&w, &ref, 0, done[i], INBOX_PHASE_DONE_IN_RUN), INBOX_OK);
+    ck_assert_uint_eq(w.r.row_count, row_count + 2);
+
+    uint64_t hash = w.r.ops->state_hash(w.r.m);
+    replica_reload(&w.r);
+    ck_assert_uint_eq(w.r.ops->state_hash(w.r.m), hash);
+
+    static const struct inbox_msg_phase expected[] = {{2, INBOX_PHASE_DONE},
+                                                      {5, INBOX_PHASE_DONE_IN_RUN},
+                                                      {7, INBOX_PHASE_DONE},
+                                                      {8, INBOX_PHASE_DONE_IN_RUN}};
+    struct inbox_msg_phase phase;
+    (void)attach(&w, &a);
+    for (size_t i = 0; i < countof(expected); i++) {
+        ck_assert(inbox_reply_phase(&w.reply.phases, &phase));
+        ck_assert_uint_eq(phase.seq, expected[i].seq);
+        ck_assert_uint_eq(phase.phase, expected[i].phase);
+    }
+    ck_assert(!inbox_reply_phase(&w.reply.phases, &phase));
+    fixture_close(&w);
+}
+END_TEST
+
 Suite *inbox_backlog_suite(void)
 {
     Suite *s = suite_create("inbox backlog");
@@ -471,6 +506,7 @@ Suite *inbox_backlog_suite(void)
     tcase_add_test(t, rows_of_a_fast_drain_are_deleted_later);
     tcase_add_test(t, purge_empties_the_queue_and_keeps_the_session);
     tcase_add_test(t, fetch_counts_the_bytes_of_shared_messages);
+    tcase_add_test(t, finished_messages_behind_a_skipped_one_share_one_row);
     suite_add_tcase(s, t);
     return s;
 }

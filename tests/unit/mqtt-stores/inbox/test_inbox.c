@@ -241,41 +241,6 @@ START_TEST(pushed_retained_message_stays_until_its_commit)
 }
 END_TEST
 
-START_TEST(finished_messages_behind_a_skipped_one_share_one_row)
-{
-    struct fixture w;
-    fixture_open(&w);
-    struct inbox_attach a = attach_of("device", 1);
-    struct inbox_ref ref = attach(&w, &a);
-    for (uint64_t seq = 1; seq <= 9; seq++)
-        ck_assert_uint_eq(insert(&w, &ref, 1, "m", 0, 0), INBOX_OK);
-
-    size_t row_count = w.r.row_count;
-    static const uint64_t done[] = {2, 3, 4, 5, 3, 7, 8}; /* 1 and 6 are skipped */
-    for (size_t i = 0; i < countof(done); i++)
-        ck_assert_uint_eq(commit(&w, &ref, 0, done[i], INBOX_PHASE_DONE_IN_RUN), INBOX_OK);
-    ck_assert_uint_eq(w.r.row_count, row_count + 2);
-
-    uint64_t hash = w.r.ops->state_hash(w.r.m);
-    replica_reload(&w.r);
-    ck_assert_uint_eq(w.r.ops->state_hash(w.r.m), hash);
-
-    static const struct inbox_msg_phase expected[] = {{2, INBOX_PHASE_DONE},
-                                                      {5, INBOX_PHASE_DONE_IN_RUN},
-                                                      {7, INBOX_PHASE_DONE},
-                                                      {8, INBOX_PHASE_DONE_IN_RUN}};
-    struct inbox_msg_phase phase;
-    (void)attach(&w, &a);
-    for (size_t i = 0; i < countof(expected); i++) {
-        ck_assert(inbox_reply_phase(&w.reply.phases, &phase));
-        ck_assert_uint_eq(phase.seq, expected[i].seq);
-        ck_assert_uint_eq(phase.phase, expected[i].phase);
-    }
-    ck_assert(!inbox_reply_phase(&w.reply.phases, &phase));
-    fixture_close(&w);
-}
-END_TEST
-
 START_TEST(known_packet_identifier_with_other_content_begins_a_new_exchange)
 {
     static const struct {
@@ -800,7 +765,6 @@ Suite *inbox_suite(void)
     tcase_add_loop_test(t, queue_positions_only_advance, 0, 2);
     tcase_add_test(t, first_phase_of_a_message_is_a_new_row);
     tcase_add_loop_test(t, qos0_messages, 0, 2);
-    tcase_add_test(t, finished_messages_behind_a_skipped_one_share_one_row);
     tcase_add_test(t, known_packet_identifier_with_other_content_begins_a_new_exchange);
     tcase_add_test(t, pushed_retained_message_stays_until_its_commit);
     tcase_add_test(t, inbound_qos2);
