@@ -66,7 +66,8 @@ static bool is_busy(const struct model *m, const struct history_line *sent, usec
     while (line > m->history->line && line[-1].at + BUSY_USEC > sent->at)
         line--;
     for (; line < end && line->at <= until; line++)
-        count += line->kind == HISTORY_CONNECT || line->kind == HISTORY_PUBLISH;
+        count += line->kind == HISTORY_CONNECT || line->kind == HISTORY_PUBLISH ||
+                 line->kind == HISTORY_PUBACK; /* of an earlier burst */
     return count > BUSY_PACKETS;
 }
 

@@ -99,6 +99,21 @@ static usec_t burst_until(const struct message *msg)
                                      : c->stored_until;
 }
 
+/* A message behind a packet without an answer may wait long after its client has left. The CONNACK of the next
+ * connection shows that the node is through. Returns 0 for other messages. */
+static usec_t backlog_until(const struct model *m, const struct message *msg)
+{
+    const struct connection *c = msg->last_connection;
+    if (c->ended_at == USEC_NEVER || !has_open_requests(c) ||
+        turn_at(c, msg->line->at) < c->ended_at)
+        return 0;
+
+    usec_t until = next_quiet(m, c->ended_at);
+    for (const struct connection *next = c->next; next; next = next->next)
+        until = usec_min(until, next->accepted_at);
+    return until;
+}
+
 static void publish_derive(const struct model *m, struct message *msg)
 {
     usec_t sent_at = msg->line->at;
@@ -121,6 +136,7 @@ static void publish_derive(const struct model *m, struct message *msg)
     msg->effect =
         (struct span){sent_at, settled_at(m, turn_at(msg->last_connection, last_sent_at))};
     msg->effect.until = usec_max(msg->effect.until, burst_until(msg));
+    msg->effect.until = usec_max(msg->effect.until, backlog_until(m, msg));
     msg->is_certain = is_healthy(m, msg->effect) && has_reached_node(msg, msg->effect.until);
 }
 

@@ -200,7 +200,7 @@ static bool follows_will(const struct delivery *copy)
 }
 
 /* LIMITS, "The last retained message": the node repeats the stored message if an older one may have followed
- * it. The session has got it before, or a late will, or it has changed its connection while the message was on
+ * it. The session has got it before, or a late will or another client's, or it has changed its connection while the message was on
  * its way. */
 static bool may_need_copy(const struct delivery *copy)
 {
@@ -212,7 +212,8 @@ static bool may_need_copy(const struct delivery *copy)
             spans_meet((struct span){way.from, copy->message->effect.until}, opening))
             return true;
     }
-    return copy != first_delivery_to(copy->message, client) || follows_will(copy);
+    return copy != first_delivery_to(copy->message, client) || follows_will(copy) ||
+           has_rival(copy->message, way);
 }
 
 static void check_repetition(struct model *m, const struct delivery *d,
@@ -225,6 +226,13 @@ static void check_repetition(struct model *m, const struct delivery *d,
     /* DIFFERENCES, "Subscriptions and sessions": "When a leader with slow links changes, a clean session can
      * get a will twice". */
     if (is_will(msg) && !is_persistent(d->connection) && !is_healthy(m, between))
+        return;
+
+    /* The same page: a will "can also come twice if an operator deletes the session while a failure holds up its
+     * CONNECT". The node cannot tell that from an attach that was lost. */
+    struct span opening = {msg->connection->connect->at, msg->connection->accepted_at};
+    if (is_will(msg) && !is_healthy(m, opening) &&
+        intervened_at(m, msg->connection->client, HISTORY_DELETE, opening) != USEC_NEVER)
         return;
 
     if (first->may_be_copy) {

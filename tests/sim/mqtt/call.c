@@ -9,6 +9,9 @@
 #define HEAD_END "\r\n\r\n"
 #define AWAIT_STEP_USEC USEC_MSEC
 
+/* Otherwise a request for a host without power would take effect a minute later, and surprise the model. */
+#define CONNECT_USEC_MAX (20 * USEC_SEC)
+
 static unsigned open_call_count;
 
 static void call_finish(struct call *call)
@@ -31,6 +34,12 @@ static void on_changed(struct sys_event *event)
 {
     struct call *call = container_of(event, struct call, changed);
     const size_t step = 4096;
+    if (sys_socket_is_open(call->socket) && call->request.n > 0 &&
+        sys_now() > call->began_at + CONNECT_USEC_MAX) {
+        call_finish(call);
+        return;
+    }
+
     if (sys_socket_is_open(call->socket)) {
         sys_socket_write(call->socket, buf_str(&call->request));
         call->request.n = 0;
@@ -48,6 +57,7 @@ struct call *call_start(uint32_t node, const char *request, struct str body)
     struct call *call = mem_new(sizeof *call);
     call->changed.fn = on_changed;
     call->node = node;
+    call->began_at = sys_now();
     call->socket = sys_socket_connect(CLIENT_HOST, node, API_PORT, &call->changed);
     buf_printf(&call->request,
                "%s HTTP/1.1\r\nHost: 10.0.0.%u\r\nAuthorization: Bearer " API_TOKEN "\r\n"

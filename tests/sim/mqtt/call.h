@@ -9,6 +9,7 @@
 struct call {
     struct sys_event changed;
     struct sys_socket *socket;
+    usec_t began_at;
     struct buf request, response;
     const struct action *action;
     void *arg;
