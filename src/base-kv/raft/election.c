@@ -148,6 +148,21 @@ static void request_votes(struct raft *r, struct raft_out *out)
     }
 }
 
+/* A learner that was deaf during its removal would wait for its leader forever, and so would the publishes of
+ * its node. The voters answer a pre-vote with the removal. One for the present term can win nothing. */
+static void ask_if_removed(struct raft *r, struct raft_out *out)
+{
+    if (r->is_removed || r->installing_index != 0 || r->hard.term == 0)
+        return;
+
+    for (size_t i = 0; i < r->peer_count; i++) {
+        struct raft_message m = {
+            .to = r->peer[i].id, .type = RAFT_MSG_PREVOTE, .term = r->hard.term};
+        if (raft_config_is_voter(raft_config_get(r), m.to))
+            raft_send(r, out, m, RAFT_NEEDS_HARD);
+    }
+}
+
 bool raft_has_vote_retries_left(const struct raft *r)
 {
     return (r->role == RAFT_PRECANDIDATE || r->role == RAFT_CANDIDATE) &&
@@ -199,8 +214,13 @@ static void count_votes(struct raft *r, struct raft_out *out)
 void raft_campaign(struct raft *r, struct raft_out *out, uint64_t epoch)
 {
     raft_reset_election_timer(r);
-    if (r->role == RAFT_LEADER || !raft_is_promotable(r))
+    if (r->role == RAFT_LEADER)
         return;
+    if (!raft_is_promotable(r)) {
+        ask_if_removed(r, out);
+        return;
+    }
+
     raft_wake(r, out);
     if (epoch != 0) {
         become_candidate(r, out, epoch);

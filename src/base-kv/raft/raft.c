@@ -417,7 +417,7 @@ usec_t raft_deadline(const struct raft *r)
         return USEC_NEVER;
     if (r->role == RAFT_LEADER)
         return r->heartbeat_at;
-    usec_t at = raft_is_promotable(r) ? r->election_at : USEC_NEVER;
+    usec_t at = r->is_removed || r->installing_index != 0 ? USEC_NEVER : r->election_at;
     if (raft_has_vote_retries_left(r))
         at = usec_min(at, r->vote_retry_at);
     return r->read_count > 0 ? usec_min(at, r->heartbeat_at) : at;
