@@ -83,12 +83,21 @@ static bool has_rejoined(const struct contact *c, const struct contact_event *ev
             c->hang.ended_at >= c->contact_at);
 }
 
+/* Gossip may pass a firewall that stops the links. */
+static bool is_reached_by_links(const struct contact *c, usec_t now)
+{
+    return usec_until(c->reached_at, now) <= CONTACT_GOSSIP_USEC;
+}
+
 /* If all nodes are alive and answer, a client would be no better off at another one. Just after a hang, this
- * node does not know that yet. */
+ * node does not know that yet. A node with a partial index may take its peers for alive long after their last
+ * answer. */
 static bool must_give_up(const struct contact *c, const struct contact_event *ev)
 {
-    return usec_until(c->contact_at, ev->now) > CONTACT_GIVE_UP_USEC &&
-           (ev->dead > 0 || !ev->has_majority || ev->is_unresponsive) &&
+    usec_t since = c->is_index_partial ? usec_min(c->contact_at, c->reached_at) : c->contact_at;
+    return usec_until(since, ev->now) > CONTACT_GIVE_UP_USEC &&
+           (ev->dead > 0 || !ev->has_majority || ev->is_unresponsive ||
+            !is_reached_by_links(c, ev->now)) &&
            ev->now > usec_add(c->hang.ended_at, CONTACT_NEW_LEADER_USEC);
 }
 
@@ -96,7 +105,8 @@ static bool must_give_up(const struct contact *c, const struct contact_event *ev
 static usec_t on_check(struct contact *c, const struct contact_event *ev)
 {
     usec_t now = ev->now, missed_before = 0;
-    bool has_contact = ev->is_index_current || (ev->is_index_partial && ev->has_majority);
+    bool has_majority = ev->has_majority && is_reached_by_links(c, now);
+    bool has_contact = ev->is_index_current || (ev->is_index_partial && has_majority);
     (void)contact_detect_hang(c, 0, now);
     if (ev->is_unresponsive)
         c->unresponsive_at = now;

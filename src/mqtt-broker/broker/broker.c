@@ -455,6 +455,11 @@ bool broker_is_cut_off(const struct broker *b)
     return broker_contact_get(&b->loop[0])->has_given_up;
 }
 
+void broker_set_links_broken(struct broker *b, bool are_broken)
+{
+    atomic_store_explicit(&b->has_broken_links, are_broken, memory_order_relaxed);
+}
+
 void broker_listen_stop(struct broker *b, size_t i)
 {
     must(i < b->listener_count);

@@ -138,6 +138,8 @@ must_use int broker_listen_set_closed(struct broker *b, bool is_closed);
 
 /* Tells whether the node has had no quorum for so long that it serves no client. Call it on the first loop. */
 bool broker_is_cut_off(const struct broker *b);
+/* With a wrong MTU, other nodes answer short requests, but no message arrives. That is no quorum either. */
+void broker_set_links_broken(struct broker *b, bool are_broken);
 
 /* Stops accepting on the i-th listener. Its clients stay connected. */
 void broker_listen_stop(struct broker *b, size_t i);

@@ -115,6 +115,7 @@ struct broker {
     struct broker_arrivals *arrivals;
     /* When any loop has last gone on without another node, by a hash of that node (peer/contact.c). */
     _Atomic usec_t skipped_at[64];
+    _Atomic bool has_broken_links; /* see broker_set_links_broken */
     struct auth_login_cache *login_cache;
     struct cluster_watch *login_watch; /* NULL: no cluster (login_sync.c) */
     struct list login_readers;         /* loop 0 */

@@ -140,8 +140,9 @@ static void observe(struct broker_loop *l, struct contact_event *ev)
     ev->has_clients = l->conn_count > 0;
     ev->is_unresponsive =
         cluster_member_has_flag(view, cluster_self(view), CLUSTER_FLAG_UNRESPONSIVE);
-    ev->has_majority =
-        cluster_is_joined(view) && directory_has_majority(stores_directory(l->stores));
+    ev->has_majority = cluster_is_joined(view) &&
+                       directory_has_majority(stores_directory(l->stores)) &&
+                       !atomic_load_explicit(&l->broker->has_broken_links, memory_order_relaxed);
     ev->suspicion_usec = cluster_suspicion_usec_min();
     for (size_t i = 0; (m = cluster_member_at(view, i)) != NULL; i++) {
         ev->live += m->state <= CLUSTER_ST_SUSPECT;

@@ -160,6 +160,9 @@ static void on_health_timer(void *arg, usec_t now)
     node_founders_update(n, now);
     node_name_check_domain(n, now);
 
+    const struct health_verdict *verdict = &cluster_health_get(n->health)->verdict;
+    broker_set_links_broken(n->broker, verdict->has_broken_links && !verdict->is_recovering);
+
     struct alarm_list alarms = {0};
     raise_obstacles(n, &alarms);
     bool can_serve = alarms.count == 0 && !n->is_out_of_service;

@@ -271,12 +271,29 @@ START_TEST(long_partition_ends_all_service_if_members_are_dead)
     seen.dead = (size_t)_i;
     run(30 * SEC);
     ck_assert(!c.has_given_up);
+    c.reached_at = seen.now; /* a majority answers its polls */
     run(500 * MS);
     ck_assert_int_eq(c.has_given_up, _i);
 
     seen.is_index_current = true;
     run(500 * MS);
     ck_assert(!c.has_given_up);
+}
+END_TEST
+
+/* Gossip may pass a firewall, or be slow to find that the others are gone. */
+START_TEST(node_that_no_link_reaches_ends_all_service)
+{
+    seen.has_majority = seen.is_index_partial = c.is_index_partial = true;
+    seen.is_index_current = false;
+    usec_t reached_at = c.reached_at = seen.now;
+    seen.kind = CONTACT_EV_CHECK;
+
+    while (!c.has_given_up && seen.now < reached_at + 60 * SEC) {
+        seen.now += 500 * MS;
+        (void)contact_step(&c, &seen);
+    }
+    ck_assert_uint_eq(seen.now, reached_at + 30 * SEC + 500 * MS);
 }
 END_TEST
 
@@ -453,6 +470,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, partial_index_has_contact_with_a_majority);
     tcase_add_loop_test(t, long_partition_ends_all_service_if_members_are_dead, 0, 2);
     tcase_add_test(t, view_stays_unreliable_when_clean_sessions_end);
+    tcase_add_test(t, node_that_no_link_reaches_ends_all_service);
     tcase_add_test(t, long_hang_ends_clean_sessions);
     tcase_add_loop_test(t, clean_sessions_end_if_a_process_cannot_report, 0, 3);
     tcase_add_loop_test(t, clean_sessions_end_if_a_process_cannot_report_a_silence, 0, 4);
