@@ -373,7 +373,11 @@ static uint8_t refuse_or_drop(struct insert *insert, struct inbox_session *s, bo
  * away loses messages to the disk budget. */
 static uint8_t admit(struct insert *insert, struct inbox_session *s)
 {
-    bool is_over_limit = !is_within_limits(insert, s, inbox_queue_count(s), /*is_qos0=*/false);
+    /* A device has skipped one command, and acknowledged the hundred behind it. */
+    uint64_t count = inbox_queue_count(s);
+    bool is_over_limit =
+        !is_within_limits(insert, s, count, /*is_qos0=*/false) &&
+        !is_within_limits(insert, s, count - inbox_backlog_count_finished(s), /*is_qos0=*/false);
     if (!is_over_limit && (insert->has_room || is_within_budget(insert, s)))
         return INBOX_OK;
     bool would_refuse = inbox_room_refuses(s, insert->fields.flags, is_over_limit);
@@ -503,9 +507,11 @@ static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s
 
     if (s->owner_entry == NULL)
         return INBOX_OK;
+
+    /* Behind a skipped message, the queue is longer than the window although the client waits for more. */
     if (inbox_queue_count(s) <= s->window && may_push(insert, s))
         add_to_push(insert, s, seq, offset, r);
-    else if (inbox_queue_count(s) <= (uint64_t)s->window + 1)
+    else if (inbox_queue_count(s) <= (uint64_t)s->window + 1 || inbox_backlog_has_finished(s))
         inbox_notify_backlog(insert->st, s); /* the owner fetches it, and the following messages */
     return INBOX_OK;
 }

@@ -104,6 +104,23 @@ uint64_t inbox_note_first_seq(const struct inbox_session *s, const struct inbox_
     return usec_max(note->seq - note->done_before, s->acked + 1);
 }
 
+/* It leaves out the last one of each run: a replica of format 6 has no runs, and must come to the same sum. */
+uint64_t inbox_backlog_count_finished(const struct inbox_session *s)
+{
+    uint64_t count = 0;
+    for (size_t i = 0; s->live != NULL && i < usec_min(s->live->note_count, NOTES_MAX); i++)
+        count += usec_until(inbox_note_first_seq(s, &s->live->note[i]), s->live->note[i].seq);
+    return count;
+}
+
+bool inbox_backlog_has_finished(const struct inbox_session *s)
+{
+    for (size_t i = 0; s->live != NULL && i < usec_min(s->live->note_count, NOTES_MAX); i++)
+        if (s->live->note[i].phase == INBOX_PHASE_DONE)
+            return true;
+    return false;
+}
+
 void inbox_backlog_set_phase(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
                              uint8_t phase)
 {

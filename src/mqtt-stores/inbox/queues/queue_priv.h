@@ -278,6 +278,9 @@ void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, u
                           uint64_t to, uint64_t bytes);
 void inbox_backlog_set_phase(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
                              uint8_t phase);
+/* About how many messages of the queue are finished, and stay only because an earlier one is not. */
+uint64_t inbox_backlog_count_finished(const struct inbox_session *s);
+bool inbox_backlog_has_finished(const struct inbox_session *s);
 /* The first message that has the phase of this note. */
 uint64_t inbox_note_first_seq(const struct inbox_session *s, const struct inbox_note *note);
 void inbox_notes_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
