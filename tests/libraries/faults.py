@@ -58,7 +58,7 @@ def drain(fleet):
 def lose_quorum(fleet):
     kill_with_messages_in_flight(fleet.other_nodes)
     time.sleep(NO_QUORUM_SEC)
-    assert_equal(admin_request(fleet.first_node, "GET", "/readyz")[0], 503)
+    assert_equal(admin_request(fleet.first_node, "GET", "/readyz?draining_is_404=true")[0], 503)
 
     restart(fleet, fleet.other_nodes)
     fleet.assert_recovered("lost quorum")

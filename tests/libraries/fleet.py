@@ -24,7 +24,8 @@ HAPROXY = """listen bilrost
     timeout server 2h
     option allbackups
     option redispatch 1
-    option httpchk GET /readyz
+    option httpchk GET /readyz?draining_is_404=true
+    http-check disable-on-404
     http-check expect status 200
     default-server inter 2s fall 2 rise 2 check on-marked-down shutdown-sessions
     server n1 127.0.0.1:{0.port} port {0.api}

@@ -90,6 +90,7 @@ struct api_conf {
     /* Raises the alarms that the node knows about itself: its readiness, disk and configuration. */
     void (*alarms)(void *arg, struct alarm_list *out);
     bool (*is_out_of_service)(void *arg);
+    bool (*is_draining)(void *arg); /* it stops, or is out of service */
     /* The keys and settings for tokens of operators, valid during this turn; NULL: no single sign-on. */
     struct auth_jwt *(*operator_tokens)(void *arg);
     struct api_disk_space (*disk_space)(void *arg); /* does not wait for the disk; may be NULL */

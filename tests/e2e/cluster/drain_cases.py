@@ -306,6 +306,8 @@ def test_drain_and_undrain_a_node(w):
     until(lambda: [n.get("left", {}).get(k) for n in left() for k in ("leaders", "clients")] == [0, 0])
     assert left()[0]["node"] == uuid and left()[0]["left"]["replicas"] > 0
     assert admin_request(nodes[0], "GET", "/readyz")[0] == 503
+    assert admin_request(nodes[0], "GET", "/readyz?draining_is_404=true")[0] == 404
+    assert admin_request(nodes[1], "GET", "/readyz?draining_is_404=true")[0] == 200
     nodes[0].terminate(CLUSTER_TIMEOUT)
     nodes[0].start()  # it is still out of service
     until(lambda: "out of service" in admin_request(nodes[0], "GET", "/readyz")[1])

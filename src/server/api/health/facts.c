@@ -269,8 +269,19 @@ static bool should_yield_addresses(const struct cluster_view *v)
     return false;
 }
 
+/* HAProxy ends the connections of a node that fails its check. One that drains must keep them: it moves its
+ * clients at a pace, and without their wills. */
+static int unready_status(const struct api_request *req)
+{
+    bool wants_404 = str_eq(api_param(req, "draining_is_404"), STR("true"));
+    return wants_404 && req->api->conf.is_draining(req->api->conf.arg) ? 404 : 503;
+}
+
 void api_ready(struct api_request *req)
 {
+    if (!api_require_word(req, "draining_is_404", "true false"))
+        return;
+
     struct buf text = {0};
     req->api->conf.not_ready(req->api->conf.arg, &text);
     bool is_ready = text.n == 0;
@@ -280,6 +291,6 @@ void api_ready(struct api_request *req)
         buf_put_str(&text, STR("apart: another node reaches all nodes, and this one does not\n"));
     if (is_ready)
         api_put_unserved_addresses(req->api, &text);
-    api_reply(req, is_ready ? 200 : 503, "text/plain", buf_str(&text));
+    api_reply(req, is_ready ? 200 : unready_status(req), "text/plain", buf_str(&text));
     buf_deinit(&text);
 }

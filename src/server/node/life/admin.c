@@ -32,6 +32,12 @@ static void raise_alarms(void *arg, struct alarm_list *out)
         node_sink_alarm(n->log_queue, out);
 }
 
+static bool is_draining(void *arg)
+{
+    const struct node *n = arg;
+    return n->is_out_of_service || n->is_draining;
+}
+
 static bool is_out_of_service(void *arg)
 {
     const struct node *n = arg;
@@ -155,6 +161,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .not_ready = put_not_ready_reasons,
         .alarms = raise_alarms,
         .is_out_of_service = is_out_of_service,
+        .is_draining = is_draining,
         .operator_tokens = get_operator_tokens,
         .metrics = put_metrics,
         .address_at = get_address,
