@@ -159,6 +159,10 @@ usec_t auth_throttle_login_begin(struct auth_throttle *t, struct auth_throttle_l
                                  const struct auth_throttle_client *who, usec_t now)
 {
     uint64_t address = address_key(t, who->address), user = key_of(t, 2, who->user);
+
+    /* Sketches without a password guess nothing, and must not delay their neighbours that have one. */
+    if (address != 0 && who->secret.n == 0)
+        address = hash_u64(address) | 1;
     *login = (struct auth_throttle_login){.address = address, .user = who->user.n ? user : 0};
     login->client = key_of(t, address ^ user, who->client_id);
     login->guess = key_of(t, who->secret.n > 0 ? ~(address ^ user) : login->client, who->secret);

@@ -83,7 +83,7 @@ def test_reload_ends_the_clients_of_a_changed_key(w):
 def test_wrong_line_of_the_keys_is_named_without_its_content(w):
     n, _ = psk_node(w)
     for line, why in (("carl", "not IDENTITY:KEY"), ("carl:secret", "other characters"), ("carl:", "1 to 512"),
-                      ("ann:00", "an earlier line"), (":00", "the identity needs")):
+                      ("ann:00", "an earlier line"), (":00", "the identity needs"), ("carl:00dora:00", "other characters")):
         n.file("psk", key_lines(KEYS) + line + "\n")
         result = subprocess.run([w.args.broker, "--test-config", "-c", n.conf], capture_output=True, text=True, check=False)
         assert result.returncode != 0 and "psk:4: " in result.stderr and why in result.stderr, result.stderr

@@ -50,7 +50,7 @@ static bool key_parse(struct str digits, uint8_t *out)
 /* Returns what is wrong with the line, or NULL. */
 static const char *line_add(struct net_tls_psks *psks, struct str line)
 {
-    const char *colon = memrchr(line.p, ':', line.n);
+    const char *colon = memchr(line.p, ':', line.n);
     if (colon == NULL)
         return "the line is not IDENTITY:KEY";
 

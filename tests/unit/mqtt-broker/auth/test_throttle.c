@@ -176,6 +176,18 @@ START_TEST(devices_with_the_same_client_identifier_are_delayed)
 }
 END_TEST
 
+START_TEST(sketches_without_a_password_do_not_delay_their_neighbours)
+{
+    char id[32];
+    for (int i = 0; i < 1000; i++) {
+        snprintf(id, sizeof id, "sketch%d", i);
+        (void)try_login("192.0.2.1", "", id, "", AUTH_THROTTLE_FAILED);
+    }
+    ck_assert(valid_login("192.0.2.1", "fleet", "healthy") == 0);
+    ck_assert(try_login("192.0.2.1", "", "another", "", AUTH_THROTTLE_FAILED) > 0);
+}
+END_TEST
+
 START_TEST(ordinary_reconnects_are_not_delayed)
 {
     char id[32];
@@ -212,6 +224,7 @@ Suite *suite_throttle(void)
     tcase_add_test(tc, successful_and_undecided_logins_are_not_counted);
     tcase_add_test(tc, devices_with_the_same_client_identifier_are_delayed);
     tcase_add_test(tc, ordinary_reconnects_are_not_delayed);
+    tcase_add_test(tc, sketches_without_a_password_do_not_delay_their_neighbours);
     suite_add_tcase(s, tc);
     return s;
 }
