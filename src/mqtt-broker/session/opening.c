@@ -8,6 +8,9 @@
  * The opening also ends when an acknowledgement shows that the handler runs, when no SUBSCRIBE comes
  * in time, and before a queue would overflow.
  *
+ * A PUBREL at which the client keeps ending its connections waits for that end too. Other messages reach the
+ * device meanwhile.
+ *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "session/session_priv.h"
 
@@ -58,13 +61,19 @@ void session_opening_count(struct session *s)
         s->is_opening = false;
 }
 
+void session_opening_hold_pubrels(struct session *s)
+{
+    s->is_opening = true;
+    if (s->flow->held_pubrels == NULL)
+        s->flow->held_pubrels = mem_new(sizeof(struct buf));
+}
+
 struct buf *session_opening_pubrel_buffer(struct session *s, struct session_out *out)
 {
-    if (session_awaits_suback(s)) {
-        if (s->flow->held_pubrels == NULL)
-            s->flow->held_pubrels = mem_new(sizeof(struct buf));
+    if (session_awaits_suback(s))
+        session_opening_hold_pubrels(s);
+    if (s->flow->held_pubrels != NULL)
         return s->flow->held_pubrels;
-    }
 
     if (s->is_opening)
         session_opening_count(s);

@@ -33,6 +33,8 @@ static uint32_t window_left(const struct session *s, unsigned qos)
 {
     uint32_t inflight = s->flow != NULL ? s->flow->inflight + s->flow->leased_count : 0,
              max = session_window_size(s);
+    if (s->flow != NULL && unlikely(s->flow->head < s->flow->restored_next))
+        max = (uint32_t)usec_min(max + s->flow->passed_count, session_window_limits(s).max);
     if (qos == 2 && s->is_bridge && max > QOS2_MAX_BRIDGE)
         max = QOS2_MAX_BRIDGE;
     return inflight < max ? max - inflight : 0;
@@ -489,7 +491,8 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
                     "MQTT-4.3.3-1: an acknowledgement of the other QoS");
         return;
     }
-    if (unlikely(s->is_opening) && is_from_handler(s, packet->type, seq))
+    bool follows_held_pubrel = packet->type == CODEC_MQTT_PUBREC && s->flow->holds_ignored_pubrel;
+    if (unlikely(s->is_opening) && (follows_held_pubrel || is_from_handler(s, packet->type, seq)))
         session_opening_end(s, out);
     session_window_sample(s, a.packet_id, packet->type == CODEC_MQTT_PUBACK ? 1 : 2, out);
     if (is_leased)
@@ -575,6 +578,15 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
         if (restore_up_to(f, a->done_seq[i]))
             *phase_at(f, a->done_seq[i]) = PHASE_DONE;
 
+    /* Ten commands that were too long for a device must not fill its window for good. */
+    for (uint64_t seq = f->head; seq < f->next; seq++)
+        f->passed_count += *phase_at(f, seq) != PHASE_DONE;
+
+    f->holds_ignored_pubrel = a->has_ignored_pubrel;
+    if (a->has_ignored_pubrel) {
+        session_opening_hold_pubrels(s);
+        f->passed_count += (uint32_t)a->rec_count;
+    }
     for (size_t i = 0; i < a->rec_count; i++) {
         uint64_t seq = a->rec_seq[i];
         if (!restore_up_to(f, seq) || *phase_at(f, seq) == PHASE_WAIT_PUBCOMP)

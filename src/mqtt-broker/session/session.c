@@ -225,9 +225,15 @@ static void on_disconnect(struct session *s, struct codec_mqtt_packet *p, struct
     session_end_by_client(s, out, SESSION_END_BY_CLIENT, d.reason, /*has_disconnect=*/true);
 }
 
+bool session_has_spoken(const struct session *s)
+{
+    return s->has_spoken;
+}
+
 static void on_open_session_packet(struct session *s, struct codec_mqtt_packet *p,
                                    struct session_out *out)
 {
+    s->has_spoken |= p->type != CODEC_MQTT_DISCONNECT;
     switch ((enum codec_mqtt_type)p->type) {
     case CODEC_MQTT_PUBLISH:
         if (unlikely(s->is_opening))

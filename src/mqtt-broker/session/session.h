@@ -313,6 +313,7 @@ struct session_attached {
     /* messages with a committed PUBREC, in its order: PUBREL must be sent */
     const uint64_t *rec_seq;
     size_t rec_count;
+    bool has_ignored_pubrel;  /* the client keeps ending connections at one of them */
     const uint64_t *done_seq; /* finished, although an earlier message is not */
     size_t done_count;
     /* packet identifiers of incoming QoS 2 messages that are not released */
@@ -504,6 +505,9 @@ bool session_is_finished(const struct session *s, uint64_t seq);
 
 /* Tells whether the client has got the PUBREL of this stored message, and has not answered. */
 bool session_awaits_pubcomp(const struct session *s, uint64_t seq);
+
+/* Tells whether the client has sent a packet between its CONNECT and its DISCONNECT. */
+bool session_has_spoken(const struct session *s);
 
 /* Returns the progress to commit. Call it after SESSION_FX_COMMIT and after deliveries of stored
  * messages, as a dropped message counts as acknowledged. Returns false if there is no progress, or

@@ -130,6 +130,7 @@ struct session_leased {
 /* Messages to the client that are in flight or queued. */
 struct session_flow {
     uint64_t head, next;    /* sequence numbers in flight: head <= seq < next */
+    uint32_t passed_count;  /* of the restored messages: later ones go on without them */
     uint64_t restored_next; /* next after the attach; no later message has the phase UNSENT */
     uint8_t *phase;         /* ring of enum phase, indexed by sequence number */
     uint32_t phase_cap;     /* 0 or a power of two */
@@ -163,6 +164,7 @@ struct session_flow {
     uint64_t *done_seq; /* likewise: finished messages behind an unfinished one */
     size_t done_count, done_cap;
     size_t pubrec_committing;  /* how many of them the commit in progress contains */
+    bool holds_ignored_pubrel; /* until the end of the opening */
     usec_t subscribe_deadline; /* of the opening; 0: the session is new */
     struct buf
         *held_pubrels; /* repeated packets that wait for the end of the opening; NULL: none */
@@ -227,6 +229,7 @@ struct session {
     uint16_t client_prefix_len;
     bool is_assigned_id; /* the server chose the client identifier */
     bool is_clean_start;
+    bool has_spoken; /* see session_has_spoken */
     /* the client is another broker with MQTT 3: keep the RETAIN flag, and do not return its own
      * messages */
     bool is_bridge;
@@ -379,6 +382,8 @@ usec_t session_window_deadline(const struct session *s);
 void session_window_widen(struct session *s, usec_t now);
 
 /* ---- opening.c */
+/* From now on, repeated PUBRELs wait for the end of the opening. */
+void session_opening_hold_pubrels(struct session *s);
 void session_opening_begin(struct session *s, const struct session_attached *a, usec_t now);
 /* A SUBACK or UNSUBACK was sent. */
 void session_opening_subscribed(struct session *s, size_t filter_count, struct session_out *out);

@@ -5,7 +5,7 @@ import struct
 import time
 
 from alarms import alarms_of
-from api import wait_detached
+from api import api_get, wait_detached
 from case_runner import slow
 from clients import PERSISTENT, client_on_socket, connected, publish_acked, subscribed
 from clusters import ready_cluster, wait_ready, wait_replicated
@@ -17,6 +17,7 @@ from releases import wait_switched
 from waiting import RECOVERY_TIMEOUT, assert_equal, retry
 
 TOPIC_ALIAS, TOPIC_ALIAS_MAXIMUM = 0x23, 0x22
+SESSION_EXPIRY, RECEIVE_MAXIMUM = 0x11, 0x21
 FIRST_ID = struct.pack(">H", 1)
 APPLICATION_DATA = 23
 RECORD_OVERHEAD = 24  # with TLS 1.2 and AES-GCM
@@ -61,22 +62,78 @@ def test_only_a_skipped_message_comes_again(w):
     assert read_to_end(n, connected(n, "blind", **PERSISTENT), "down") == []
 
 
-def test_pubrel_that_keeps_ending_the_connection_is_given_up(w):
+def test_skipped_messages_do_not_fill_the_window(w):
     n = node_with_format_7(w)
-    device, backend = subscribed(n, "down", 2, "lock", **PERSISTENT), connected(n)
+    leave(n, subscribed(n, "down", 1, "blind", **PERSISTENT), "blind")
+    backend = connected(n)
+
+    for period in range(4):
+        publish_all(backend, "down", ["too long"] * 6 + ["short"])
+        device = connected(n, "blind", keepalive=0, **PERSISTENT)
+        device.acks = False
+        for _ in range(6 * (period + 1)):
+            assert device.message()[1] == "too long"
+        p = device.expect(PUBLISH)
+        assert p.payload == b"short"
+        device.send(PUBACK, 0, struct.pack(">H", p.pid))
+        leave(n, device, "blind")
+
+
+def test_messages_behind_a_skipped_one_count_for_no_limit(w):
+    n = node_with_format_7(w, config="tenants : { default : { SessionInboxSize = 20; }; };\n")
+    device, backend = subscribed(n, "down", 1, "blind", clean=False, p=[(SESSION_EXPIRY, 300), (RECEIVE_MAXIMUM, 5)]), connected(n)
     device.acks = False
-    backend.publish("down", "first", 2)
+    publish_acked(backend, "down", "too long")
+    assert device.message()[1] == "too long"
+
+    for period in range(6):
+        for number in numbers(10, 10 * period):
+            publish_acked(backend, "down", number)
+            p = device.expect(PUBLISH)
+            assert p.payload.decode() == number
+            device.send(PUBACK, 0, struct.pack(">H", p.pid))
+        leave(n, device, "blind")
+        device = connected(n, "blind", clean=False, p=[(SESSION_EXPIRY, 300), (RECEIVE_MAXIMUM, 5)])
+        device.acks = False
+        assert device.message()[1] == "too long"
+
+
+def ignore_pubrel(n, times):
+    """Leaves an exchange unfinished, and ends that many further connections at its PUBREL without a word."""
+    device = subscribed(n, "down", 2, "lock", **PERSISTENT)
+    device.acks = False
+    connected(n).publish("down", "first", 2)
     device.send(PUBREC, 0, struct.pack(">H", device.expect(PUBLISH).pid))
 
-    for _ in range(4):  # the first of these connections has not begun with the PUBREL
+    for left in range(times, -1, -1):
         assert device.recv().kind == PUBREL
         device.drop()
         wait_detached(n.api, "lock")
-        device = connected(n, "lock", **PERSISTENT)
+        if left:
+            device = connected(n, "lock", **PERSISTENT)
 
-    backend.publish("down", "second", 2)
+
+def test_pubrel_that_keeps_ending_the_connection_is_given_up(w):
+    n = node_with_format_7(w)
+    ignore_pubrel(n, 2)
+    device = connected(n, "lock", **PERSISTENT)
+    device.send(PINGREQ, 0, b"")
+    assert {device.recv().kind, device.recv().kind} == {PINGRESP, PUBREL}
+    device.drop()
+    wait_detached(n.api, "lock")
+
+    device = connected(n, "lock", **PERSISTENT)
+    connected(n).publish("down", "second", 2)
     assert device.recv().payload == b"second"
     retry(lambda: assert_equal(["lock" in str(alarm) and "PUBREL" in str(alarm) for alarm in alarms_of(n).values()], [True]))
+
+
+def test_pubrel_outlasts_connections_on_which_nothing_arrives(w):
+    """A proxy takes our packets, but the radio behind it loses them. The device gives up again and again."""
+    n = node_with_format_7(w)
+    ignore_pubrel(n, 5)
+    assert connected(n, "lock", **PERSISTENT).recv().kind == PUBREL
+    assert not alarms_of(n)
 
 
 def test_pubrel_outlasts_connections_that_the_client_has_not_ended(w):
@@ -186,6 +243,9 @@ def test_queue_of_qos_0_can_be_turned_off(w):
     publish_acked(backend, "clock", "important")
     assert read_to_end(n, connected(n, "display", **PERSISTENT), "clock") == ["important"]
     assert alarms_of(n) == {}
+
+    leave(n, subscribed(n, "clock", 0, "simple", **PERSISTENT), "simple")
+    assert api_get(n.api, "/explain", tenant_id="default", client_id="simple", topic="clock")["reaches"] == "no"
 
 
 class CountingTls:

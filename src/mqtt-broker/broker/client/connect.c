@@ -215,6 +215,7 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
     ev.attached.rec_seq = rec;
     ev.attached.done_seq = done;
     for (size_t i = 0; i < a->phase_count; i++) {
+        ev.attached.has_ignored_pubrel |= a->phases[i].phase == STORES_PHASE_IGNORED_TWICE;
         if (a->phases[i].phase == STORES_PHASE_DONE)
             done[ev.attached.done_count++] = a->phases[i].seq;
         else
@@ -547,6 +548,7 @@ void broker_connect_attach(struct broker_conn *c, const struct session_attach *a
         gate_pass(c);
         return;
     }
+    c->client.was_throttled = true;
     broker_report(c, EVENT_RECONNECT_THROTTLED, "");
     net_timer_init(&state->wait_timer, on_attach_wait, c);
     net_timer_set(c->loop->net, &state->wait_timer, now + wait);

@@ -30,7 +30,6 @@
 #include "broker/core/slow_priv.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
-#include "broker/deliver/given_up_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/output_priv.h"
@@ -150,8 +149,6 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     broker_refusal_note_end(c, end);
     if (c->is_open && end->expiry_sec == 0)
         broker_report(c, EVENT_MQTT_SESSION_STOP, "");
-    if (c->stream)
-        broker_given_up_note_stream(c, c->stream);
     broker_inbox_reader_stop(c);
     broker_subscribe_drop(c);
     broker_member_conn_ended(c, is_end_by_client(end->cause));
@@ -166,10 +163,13 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
             telemetry_metric_sub(m, METRIC_PSUB_NUM, c->client.stored_sub_count);
         }
         telemetry_metric_add(m, METRIC_DISCONNECT, 1);
+    }
+
+    /* A device that gives up during the wait would never get a connection without one. */
+    if (c->is_open && !c->client.was_throttled)
         auth_throttle_disconnected(l->broker->throttle, c->tenant->name.view,
                                    session_client_id(c->session), is_connection_lost(end->cause),
                                    net_loop_now(l->net));
-    }
     if (c->conn_id)
         (void)map_del(&l->by_conn_id, hash_u64(c->conn_id), c);
     broker_conn_set_open(c, false);
@@ -651,8 +651,6 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
                          (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
     struct broker_closed closed = {*net_stream_peer(s), broker_loop_now(c->loop)};
     c->closed = mem_dup(&closed, sizeof closed);
-    if (!broker_conn_has_ended(c))
-        broker_given_up_note_stream(c, s);
     c->stream = NULL;
     broker_conn_ref(c); /* its end may finish its last requests */
     if (!broker_conn_has_ended(c)) {

@@ -32,8 +32,9 @@ struct broker_client_conn {
     bool is_will_delayed : 1;         /* after its end */
     bool was_connecting_at_drain : 1; /* it was being established when the drain began */
     bool is_probe : 1;                /* the client disconnected before it sent a byte */
-    bool is_taken_over : 1;           /* takeover.c: it only reads its last packets */
-    bool is_put_off : 1;              /* input.c */
+    bool was_throttled : 1; /* its CONNECT has waited, as the client reconnects in a loop */
+    bool is_taken_over : 1; /* takeover.c: it only reads its last packets */
+    bool is_put_off : 1;    /* input.c */
 };
 
 struct broker_client_loop {

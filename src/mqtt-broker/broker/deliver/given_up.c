@@ -5,7 +5,8 @@
  * device would never get a message again.
  *
  * It has confirmed the message with PUBREC. But some libraries hand it to their program only at the PUBREL,
- * so a connection counts only if the client has received our packets and has then ended it itself.
+ * and a device whose radio gets nothing ends connections too. So the third connection delays the PUBREL
+ * (session/opening.c), and counts only if the client has shown meanwhile that it has got its CONNACK.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/given_up_priv.h"
@@ -25,14 +26,6 @@ void broker_given_up_begin(struct broker_conn *c, const struct stores_attached *
             mem_grow(reader->repeated, &cap, reader->repeated_count + 1, sizeof *reader->repeated);
         reader->repeated[reader->repeated_count++] = a->phases[i];
     }
-}
-
-/* An impatient device closes three connections in a row, each while the CONNACK is on its way. */
-void broker_given_up_note_stream(struct broker_conn *c, const struct net_stream *s)
-{
-    struct broker_inbox_reader *reader = c->deliver.reader;
-    if (reader && reader->repeated_count > 0 && net_stream_has_got_nothing(s))
-        reader->repeated_count = 0;
 }
 
 /* Only the first one without an answer can be the cause. */
@@ -63,10 +56,21 @@ static void on_given_up(void *arg, enum outcome outcome)
     broker_conn_unref(c);
 }
 
+/* A device that leaves its old connection open gets the delay, and with it the later messages. But its radio
+ * may just have failed, so it loses nothing. */
+static bool counts_as_ignored(const struct broker_conn *c, enum stores_phase phase,
+                              enum session_end_cause cause)
+{
+    bool is_by_client = cause == SESSION_END_BY_CLIENT || cause == SESSION_END_CLIENT_CHANNEL_ERROR;
+    if (phase == STORES_PHASE_IGNORED_TWICE)
+        return is_by_client && session_has_spoken(c->session);
+    return is_by_client || cause == SESSION_END_KICKED;
+}
+
 void broker_given_up_note_end(struct broker_conn *c, enum session_end_cause cause)
 {
     const struct stores_msg_phase *ignored = find_ignored(c);
-    if (!ignored || (cause != SESSION_END_BY_CLIENT && cause != SESSION_END_CLIENT_CHANNEL_ERROR))
+    if (!ignored || !counts_as_ignored(c, ignored->phase, cause))
         return;
 
     struct stores_session s = broker_inbox_of(c);

@@ -41,6 +41,7 @@ struct explain {
     unsigned sub_count;             /* all subscriptions of the client */
     /* matching subscriptions: ordinary ones, shared ones, and those that No Local suppresses */
     unsigned direct_count, shared_count, no_local_count;
+    bool has_qos;              /* one of the direct subscriptions has QoS 1 or 2 */
     struct codec_json *groups; /* its shared subscriptions and named queues */
     /* Of the named queues that collect the topic, the one that reaches the client best. */
     struct reading {
@@ -159,6 +160,7 @@ static void match_sub(struct explain *ex, const struct api_sub_view *s)
     ex->shared_count += is_shared;
     ex->no_local_count += is_suppressed;
     ex->direct_count += !is_shared && !is_suppressed;
+    ex->has_qos |= !is_shared && !is_suppressed && s->qos > 0;
 }
 
 /* Matches the subscriptions of the connection and of the stored session against the topic. */
@@ -215,6 +217,12 @@ static bool is_queue_full(const struct explain *ex)
            (bytes_max && s->bytes + usual_message_bytes(ex) > bytes_max);
 }
 
+static bool queues_qos0(const struct explain *ex)
+{
+    const struct broker_tenant *t = api_tenant_find(ex->request->api, ex->tenant);
+    return t == NULL || t->loop[0].settings->value.queue_qos0_messages;
+}
+
 /* Decides whether the message would reach the client, and writes the reason to why. */
 static enum reach decide_reach(const struct explain *ex, char why[256])
 {
@@ -247,8 +255,12 @@ static enum reach decide_reach(const struct explain *ex, char why[256])
     else if (ex->direct_count == 0) {
         snprintf(why, 256, "a shared subscription gives each message to one of its members");
         return REACH_MAYBE;
+    } else if (!ex->connection && !ex->has_qos && !queues_qos0(ex)) {
+        snprintf(why, 256,
+                 "the client is away, has subscribed with QoS 0, and QueueQoS0Messages is off");
     } else if (!ex->connection) {
-        snprintf(why, 256, "the client is away: its session stores the message until it returns");
+        snprintf(why, 256, "the client is away: its session stores the message until it returns%s",
+                 queues_qos0(ex) ? "" : ", unless the message has QoS 0");
         return REACH_LATER;
     } else if (queued > 0) {
         snprintf(why, 256, "the client is connected, but %llu messages wait before this one",
