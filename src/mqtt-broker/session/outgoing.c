@@ -612,7 +612,9 @@ bool session_is_finished(const struct session *s, uint64_t seq)
 bool session_awaits_pubcomp(const struct session *s, uint64_t seq)
 {
     const struct session_flow *f = s->flow;
-    return f != NULL && seq >= f->head && seq < f->next && *phase_at(f, seq) == PHASE_WAIT_PUBCOMP;
+    if (f == NULL || (f->holds_ignored_pubrel && f->held_pubrels != NULL))
+        return false;
+    return seq >= f->head && seq < f->next && *phase_at(f, seq) == PHASE_WAIT_PUBCOMP;
 }
 
 /* ---- End ---- */

@@ -136,6 +136,15 @@ def test_pubrel_outlasts_connections_on_which_nothing_arrives(w):
     assert not alarms_of(n)
 
 
+def test_pubrel_outlasts_a_visit_that_ends_before_it(w):
+    n = node_with_format_7(w)
+    ignore_pubrel(n, 2)
+    device = connected(n, "lock", **PERSISTENT)
+    device.raw(b"\xc0\0\xe0\0")  # PINGREQ and DISCONNECT
+    wait_detached(n.api, "lock")
+    assert connected(n, "lock", **PERSISTENT).recv().kind == PUBREL
+
+
 def test_pubrel_outlasts_connections_that_the_client_has_not_ended(w):
     """A device in a tunnel. Its library hands the message to the program only at the PUBREL."""
     n = node_with_format_7(w)

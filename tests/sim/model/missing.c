@@ -256,12 +256,16 @@ static bool has_asked_for_clean_start(const struct client *client, usec_t until)
     return false;
 }
 
-static unsigned closed_count(const struct client *client, usec_t until)
+/* FIRMWARE, "QoS 2": three connections end at one PUBREL, and the client itself ends the last of them. */
+static bool may_have_ignored_pubrel(const struct client *client, usec_t until)
 {
     unsigned count = 0;
-    for (const struct connection *c = client->first; c; c = c->next)
-        count += c->accepted_at <= until && c->ending != ENDING_VANISHED;
-    return count;
+    for (const struct connection *c = client->first; c; c = c->next) {
+        count += c->accepted_at <= until;
+        if (count >= 3 && c->accepted_at <= until && c->ending != ENDING_VANISHED)
+            return true;
+    }
+    return false;
 }
 
 /* GUARANTEES, "Exceptions", has the causes. */
@@ -287,7 +291,7 @@ static bool is_cause_possible(const struct model *m, const struct client *client
     if (has_cause(drop, "queue_limit"))
         return m->queue_limit != 0 || drop->qos == 0 || has_fault_named(m, "full-queues", when);
     if (has_cause(drop, "given_up"))
-        return closed_count(client, drop->at) >= 3;
+        return may_have_ignored_pubrel(client, drop->at);
     if (has_cause(drop, "not_stored"))
         return m->durability == DURABILITY_OF_MEMORY && !is_healthy(m, when);
     return has_cause(drop, "session_expired") || has_cause(drop, "message_expired") ||
