@@ -273,15 +273,16 @@ static bool should_yield_addresses(const struct cluster_view *v)
  * clients at a pace, and without their wills. */
 static int unready_status(const struct api_request *req)
 {
-    bool wants_404 = str_eq(api_param(req, "draining_is_404"), STR("true"));
+    /* The route declares no parameter, as it must accept whatever else a monitor adds to its URL. */
+    struct str rest = http_query(req->http), word;
+    bool wants_404 = false;
+    while (rest.n > 0 && str_next(&rest, '&', &word))
+        wants_404 |= str_eq(word, STR("draining_is_404=true"));
     return wants_404 && req->api->conf.is_draining(req->api->conf.arg) ? 404 : 503;
 }
 
 void api_ready(struct api_request *req)
 {
-    if (!api_require_word(req, "draining_is_404", "true false"))
-        return;
-
     struct buf text = {0};
     req->api->conf.not_ready(req->api->conf.arg, &text);
     bool is_ready = text.n == 0;
