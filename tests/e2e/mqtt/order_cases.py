@@ -128,7 +128,7 @@ def test_subscribe_during_a_retained_update_gets_the_new_value(w):
 
 def test_queued_messages_do_not_hide_a_newer_retained_one(w):
     """The queue of an absent client has overflowed, so only the retained message has the current value. The client
-    subscribes again while it receives the queue."""
+    subscribes again while it receives the queue. The retained one may pass a queue of QoS 0, and then follows it again."""
     tenants = "tenants: { default: { SessionInboxSize = 5; QoS0DropOldest = false; }; };\n"
     nodes = w.cluster(3, prepare=lambda n: n.edit("data_dir", tenants + "data_dir"))
     wait_three_voters(nodes)
@@ -142,14 +142,14 @@ def test_queued_messages_do_not_hide_a_newer_retained_one(w):
         s.connect(cid, ok=False, p=[(0x11, 600), (0x21, 1)], clean=False)  # Receive Maximum 1
         s.send(SUBSCRIBE, 2, b"\0\1\0" + text(t) + bytes([qos]))
         seen = []
-        while "new" not in seen:
+        while seen.count("old") < 5 or seen[-1] != "new":
             m = s.recv()
             assert m is not None, "round %d: saw only %s" % (i, seen)
             if m.kind == PUBLISH:
                 seen.append(m.payload.decode())
                 if m.qos:
                     s.send(PUBACK, 0, struct.pack(">H", m.pid))
-        assert seen == ["old"] * 5 + ["new"], (i, seen)
+        assert seen.count("old") == 5 and (qos == 0 or len(seen) == 6), (i, seen)
         s.drop()
 
 
