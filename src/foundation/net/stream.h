@@ -221,6 +221,8 @@ uint64_t net_stream_written_total(const struct net_stream *s);
  * With a proxy in between, this only proves that the proxy has the bytes. */
 uint64_t net_stream_sent_position(const struct net_stream *s);
 bool net_stream_is_acked(const struct net_stream *s, uint64_t position);
+/* Tells whether the peer may have acknowledged none of the output. */
+bool net_stream_has_got_nothing(const struct net_stream *s);
 /* A number that grows while the peer reads. */
 uint64_t net_stream_acked_position(const struct net_stream *s);
 

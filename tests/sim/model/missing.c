@@ -261,8 +261,7 @@ static bool may_have_ignored_pubrel(const struct client *client, usec_t until)
 {
     unsigned count = 0;
     for (const struct connection *c = client->first; c; c = c->next) {
-        count += c->accepted_at <= until;
-        if (count >= 3 && c->accepted_at <= until && c->ending != ENDING_VANISHED)
+        if (++count >= 3 && c->accepted_at <= until && c->ending != ENDING_VANISHED)
             return true;
     }
     return false;

@@ -200,8 +200,8 @@ static bool follows_will(const struct delivery *copy)
 }
 
 /* LIMITS, "The last retained message": the node repeats the stored message if an older one may have followed
- * it. The session has got it before, or a late will or another client's, or it has changed its connection while the message was on
- * its way. */
+ * it. The session has got it before, or a late will or another client's, or it has changed its
+ * connection while the message was on its way. */
 static bool may_need_copy(const struct delivery *copy)
 {
     const struct client *client = copy->connection->client;

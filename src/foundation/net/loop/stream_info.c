@@ -88,6 +88,13 @@ bool net_stream_is_acked(const struct net_stream *s, uint64_t position)
     return unacked == 0 || (acked > 0 && acked >= position);
 }
 
+/* With TLS, the socket has more bytes than the owner has written. */
+bool net_stream_has_got_nothing(const struct net_stream *s)
+{
+    uint64_t acked;
+    return unacked_bytes(s, &acked) >= s->written_total;
+}
+
 int net_stream_error(const struct net_stream *s)
 {
     return s->err;

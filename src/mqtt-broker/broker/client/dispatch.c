@@ -30,6 +30,7 @@
 #include "broker/core/slow_priv.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/given_up_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/output_priv.h"
@@ -149,6 +150,8 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     broker_refusal_note_end(c, end);
     if (c->is_open && end->expiry_sec == 0)
         broker_report(c, EVENT_MQTT_SESSION_STOP, "");
+    if (c->stream)
+        broker_given_up_note_stream(c, c->stream);
     broker_inbox_reader_stop(c);
     broker_subscribe_drop(c);
     broker_member_conn_ended(c, is_end_by_client(end->cause));
@@ -651,6 +654,8 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
                          (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
     struct broker_closed closed = {*net_stream_peer(s), broker_loop_now(c->loop)};
     c->closed = mem_dup(&closed, sizeof closed);
+    if (!broker_conn_has_ended(c))
+        broker_given_up_note_stream(c, s);
     c->stream = NULL;
     broker_conn_ref(c); /* its end may finish its last requests */
     if (!broker_conn_has_ended(c)) {

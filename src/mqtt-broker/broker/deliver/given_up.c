@@ -28,6 +28,14 @@ void broker_given_up_begin(struct broker_conn *c, const struct stores_attached *
     }
 }
 
+/* A hasty device sends its packets behind the CONNECT, and closes while the CONNACK is on its way. */
+void broker_given_up_note_stream(struct broker_conn *c, const struct net_stream *s)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    if (reader && reader->repeated_count > 0)
+        reader->has_got_nothing = net_stream_has_got_nothing(s);
+}
+
 /* Only the first one without an answer can be the cause. */
 static const struct stores_msg_phase *find_ignored(const struct broker_conn *c)
 {
@@ -63,7 +71,8 @@ static bool counts_as_ignored(const struct broker_conn *c, enum stores_phase pha
 {
     bool is_by_client = cause == SESSION_END_BY_CLIENT || cause == SESSION_END_CLIENT_CHANNEL_ERROR;
     if (phase == STORES_PHASE_IGNORED_TWICE)
-        return is_by_client && session_has_spoken(c->session);
+        return is_by_client && session_has_spoken(c->session) &&
+               !c->deliver.reader->has_got_nothing;
     return is_by_client || cause == SESSION_END_KICKED;
 }
 
