@@ -126,8 +126,7 @@ def test_messages_count_as_missed_when_the_publishing_node_restarted(w):
 
 @slow("takes about 35 s")
 def test_clients_leave_a_node_without_a_quorum(w):
-    """The other nodes may continue without this one, so clients that could miss a message are disconnected after half a
-    minute."""
+    """The other nodes may continue without this one, so all clients are disconnected after half a minute."""
     nodes = w.cluster(3)
     t = topic("alone")
     wait_three_voters(nodes)
@@ -135,8 +134,7 @@ def test_clients_leave_a_node_without_a_quorum(w):
     for n in nodes[1:]:
         n.process.send_signal(signal.SIGSTOP)
     try:
-        assert [c.closed(2 * CLUSTER_TIMEOUT) for c in subscribers] == [MISSED] * 2
-        assert answers_ping(other)
+        assert [c.closed(2 * CLUSTER_TIMEOUT) for c in (*subscribers, other)] == [MISSED] * 3
     finally:
         for n in nodes[1:]:
             n.process.send_signal(signal.SIGCONT)

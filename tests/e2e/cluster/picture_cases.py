@@ -154,9 +154,8 @@ def test_node_without_a_quorum_ends_clean_subscribers_of_any_qos(w):
     unsubscribed = connected(nodes[0])
 
     pause(nodes[1:])
-    for c in subscribers:
+    for c in *subscribers, unsubscribed:
         assert c.closed() == MISSED
-    assert answers_ping(unsubscribed)
 
 
 @slow("takes about 15 s")
