@@ -609,6 +609,14 @@ bool session_is_finished(const struct session *s, uint64_t seq)
            (seq < f->head || *phase_at(f, seq) == PHASE_DONE);
 }
 
+bool session_awaits_receipt(const struct session *s, uint64_t seq)
+{
+    const struct session_flow *f = s->flow;
+    if (f == NULL || seq < f->head || seq >= f->next)
+        return false;
+    return *phase_at(f, seq) == PHASE_WAIT_PUBACK || *phase_at(f, seq) == PHASE_WAIT_PUBREC;
+}
+
 bool session_awaits_pubcomp(const struct session *s, uint64_t seq)
 {
     const struct session_flow *f = s->flow;

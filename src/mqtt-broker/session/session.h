@@ -503,6 +503,9 @@ struct session_commit {
 /* Tells whether an earlier connection has finished this stored message, behind an unfinished one. */
 bool session_is_finished(const struct session *s, uint64_t seq);
 
+/* Tells whether this stored message was sent, and has neither PUBACK nor PUBREC. */
+bool session_awaits_receipt(const struct session *s, uint64_t seq);
+
 /* Tells whether the client has got the PUBREL of this stored message, and has not answered. */
 bool session_awaits_pubcomp(const struct session *s, uint64_t seq);
 

@@ -8,14 +8,15 @@ import time
 
 from accounts import account_cluster, assert_refused
 from alarms import alarms_of, scraped_alarms, wait_alarms
-from api import api_get, with_api
+from api import api_get, wait_detached, with_api
 from case_runner import slow
-from clients import connected
+from clients import PERSISTENT, connected, subscribed
 from connectors import command, queue_node
 from ctl import checked_output, ctl
 from deadlines import DEADLINE
 from disks import cluster_with_disks, delay_disk
-from mqtt import PUBLISH, Client, Closed
+from mqtt import PUBACK, PUBLISH, Client, Closed
+from queues import numbers, publish_all
 from waiting import until
 
 NOISE_SECONDS = 25  # well above the 15 s after which failures last
@@ -48,9 +49,9 @@ def test_discarded_publish_of_mqtt_3_raises_an_alarm_at_once(w):
 
 def test_retained_limit_of_mqtt_3_raises_an_alarm(w):
     n = queue_node(w, config="tenants : { default : { maxRetained = 1; }; };\n")
-    device, numbers = Client(n.port, 4), itertools.count()
+    device, counter = Client(n.port, 4), itertools.count()
     device.connect("device")
-    (alarm,) = repeat_until_alarms(n, ["publishes_discarded"], lambda: device.publish("state/%d" % next(numbers), "x", 1, retain=True))
+    (alarm,) = repeat_until_alarms(n, ["publishes_discarded"], lambda: device.publish("state/%d" % next(counter), "x", 1, retain=True))
     assert "maxRetained" in alarm["do"]
 
 
@@ -72,6 +73,27 @@ def test_lasting_refusals_raise_alarms_that_end(w):
 
 
 @slow("failures must last")
+def test_message_that_ends_each_connection_raises_an_alarm(w):
+    n = queue_node(w, data=True)
+    for name in "blind", "slow":
+        subscribed(n, "down", 1, name, **PERSISTENT).disconnect(wait=True)
+    publish_all(connected(n), "down", numbers(500))
+
+    def visit(name, acknowledges):
+        device = connected(n, name, **PERSISTENT)
+        device.acks = False
+        first = device.expect(PUBLISH)
+        if acknowledges:
+            device.send(PUBACK, 0, first.pid.to_bytes(2))
+        device.s.shutdown(socket.SHUT_WR)
+        wait_detached(n.api, name)
+        return first.payload
+
+    (alarm,) = repeat_until_alarms(n, ["deliveries_fail"], lambda: visit("blind", False), lambda: visit("slow", True))
+    assert "client blind" in alarm["what"] and "queue show" in alarm["do"], alarm
+    assert visit("blind", False) == b"0"
+
+@slow("failures must last")
 def test_exhausted_descriptors_raise_an_alarm(w):
     n = w.node()
     n.api = with_api(n)
@@ -91,7 +113,7 @@ def test_exhausted_descriptors_raise_an_alarm(w):
 @slow("failures must last")
 def test_noise_raises_no_alarm_but_a_fleet_does(w):
     (n,) = account_cluster(w, 1)
-    numbers = itertools.count()
+    counter = itertools.count()
 
     def send(data):
         with socket.create_connection(("127.0.0.1", n.port)) as s:
@@ -106,7 +128,7 @@ def test_noise_raises_no_alarm_but_a_fleet_does(w):
     while time.monotonic() < end:
         send(b"")
         send(b"GET / HTTP/1.1\r\n\r\n")
-        assert_refused(n, None, None, 0x87, cid="scanner-%d" % next(numbers))
+        assert_refused(n, None, None, 0x87, cid="scanner-%d" % next(counter))
         attempt("forgotten")
         assert not alarms_of(n)
 

@@ -1,5 +1,9 @@
-/* Gives up an exchange of QoS 2 whose PUBREL keeps ending the connection.
+/* Finds the message at which a client keeps ending its connections.
  *
+ * If the client has not confirmed the message, an alarm names the client. The message stays: a program that
+ * crashes because its database is down looks the same, and would lose its whole queue, message by message.
+ *
+ * If it has confirmed the message and ends its connections at the PUBREL, the exchange is given up.
  * A device has sent PUBCOMP and forgotten the message, but its node has died before it stored that. So the next
  * connection begins with the PUBREL. coreMQTT and MQTT-C take an unknown one for an error, and reconnect. The
  * device would never get a message again.
@@ -13,11 +17,14 @@
 
 #include "base/mem.h"
 #include "broker/deliver/inbox_reader_priv.h"
+#include "broker/report/failing_priv.h"
 #include "broker/report/loss_priv.h"
 
 void broker_given_up_begin(struct broker_conn *c, const struct stores_attached *a)
 {
     struct broker_inbox_reader *reader = c->deliver.reader;
+    reader->first_seq = a->acked_seq + 1;
+
     size_t cap = 0;
     for (size_t i = 0; i < a->phase_count; i++) {
         if (a->phases[i].phase == STORES_PHASE_DONE)
@@ -64,20 +71,36 @@ static void on_given_up(void *arg, enum outcome outcome)
     broker_conn_unref(c);
 }
 
+static bool is_by_client(enum session_end_cause cause)
+{
+    return cause == SESSION_END_BY_CLIENT || cause == SESSION_END_CLIENT_CHANNEL_ERROR;
+}
+
 /* A device that leaves its old connection open gets the delay, and with it the later messages. But its radio
  * may just have failed, so it loses nothing. */
 static bool counts_as_ignored(const struct broker_conn *c, enum stores_phase phase,
                               enum session_end_cause cause)
 {
-    bool is_by_client = cause == SESSION_END_BY_CLIENT || cause == SESSION_END_CLIENT_CHANNEL_ERROR;
     if (phase == STORES_PHASE_IGNORED_TWICE)
-        return is_by_client && session_has_spoken(c->session) &&
+        return is_by_client(cause) && session_has_spoken(c->session) &&
                !c->deliver.reader->has_got_nothing;
-    return is_by_client || cause == SESSION_END_KICKED;
+    return is_by_client(cause) || cause == SESSION_END_KICKED;
+}
+
+/* arduino-mqtt disconnects at a message that exceeds its buffer, and so never gets a later one. */
+static void note_unconfirmed(const struct broker_conn *c, enum session_end_cause cause)
+{
+    const struct broker_inbox_reader *reader = c->deliver.reader;
+    bool was_repeated = reader->first_seq < reader->dup_seq;
+    if (is_by_client(cause) && was_repeated &&
+        session_awaits_receipt(c->session, reader->first_seq))
+        broker_failing_note(c, &(struct broker_failing_note){ALARM_REASON_DELIVERY_UNCONFIRMED,
+                                                             .ignores_address = true});
 }
 
 void broker_given_up_note_end(struct broker_conn *c, enum session_end_cause cause)
 {
+    note_unconfirmed(c, cause);
     const struct stores_msg_phase *ignored = find_ignored(c);
     if (!ignored || !counts_as_ignored(c, ignored->phase, cause))
         return;

@@ -1,4 +1,4 @@
-/* Gives up an exchange of QoS 2 whose PUBREL keeps ending the connection.
+/* Finds the message at which a client keeps ending its connections.
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 

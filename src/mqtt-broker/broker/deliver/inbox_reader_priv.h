@@ -29,6 +29,7 @@ struct broker_inbox_reader {
     /* The PUBRELs that this connection has begun with (given_up.c). */
     struct stores_msg_phase *repeated;
     size_t repeated_count;
+    uint64_t first_seq;   /* the oldest unfinished message when this connection began */
     bool has_got_nothing; /* the client, when its connection ended */
     /* when the last message of QoS 1 or 2 for the session was published; 0: none yet */
     uint64_t last_delivered_hlc;

@@ -83,8 +83,8 @@ static void record(struct broker_loop *l, const struct who *who,
         (void)net_address_format_host(who->peer, host);
     if (batch->count == 1)
         put_example(&batch->example, who, str_of(host), note);
-    add_client(batch, (struct alarm_client){hash_of(l, who->client_id, who->tenant),
-                                            hash_of(l, str_of(host), STR(""))});
+    uint32_t host_hash = note->ignores_address ? 0 : hash_of(l, str_of(host), STR(""));
+    add_client(batch, (struct alarm_client){hash_of(l, who->client_id, who->tenant), host_hash});
 }
 
 void broker_failing_note(const struct broker_conn *c, const struct broker_failing_note *note)

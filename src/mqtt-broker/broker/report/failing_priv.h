@@ -13,6 +13,8 @@ struct broker_failing_note {
     struct str queue;   /* that has refused the message; empty: none or unknown */
     const char *detail; /* may be NULL */
     usec_t waited;      /* by the client, for this failure */
+    /* Among the many devices behind one NAT, some always fail in this way by chance. */
+    bool ignores_address;
 };
 
 void broker_failing_note(const struct broker_conn *c, const struct broker_failing_note *note);
