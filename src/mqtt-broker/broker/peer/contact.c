@@ -37,14 +37,19 @@ struct source {
     bool is_asked; /* a request is open */
 };
 
+static struct session_event kick_event(const char *why)
+{
+    return (struct session_event){.type = SESSION_EV_KICK,
+                                  .kick = {.cause = SESSION_END_BY_SERVER,
+                                           .reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR,
+                                           .reason_string = str_of(why),
+                                           .why = why}};
+}
+
 void broker_contact_disconnect(struct broker_loop *l, enum broker_missed who, usec_t before)
 {
     uint64_t count = 0;
-    struct session_event ev = {.type = SESSION_EV_KICK,
-                               .kick = {.cause = SESSION_END_BY_SERVER,
-                                        .reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR,
-                                        .reason_string = STR(MISSED),
-                                        .why = MISSED}};
+    struct session_event ev = kick_event(MISSED);
     list_each_item (c, &l->conns, struct broker_conn, link) {
         if (!c->is_open || c->opened_at >= before || !l->conn_ops->may_miss(c, who))
             continue;
@@ -60,11 +65,7 @@ void broker_contact_disconnect(struct broker_loop *l, enum broker_missed who, us
 static void disconnect_all(struct broker_loop *l)
 {
     uint64_t count = 0;
-    struct session_event ev = {.type = SESSION_EV_KICK,
-                               .kick = {.cause = SESSION_END_BY_SERVER,
-                                        .reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR,
-                                        .reason_string = STR(BROKER_CONTACT_CUT_OFF),
-                                        .why = BROKER_CONTACT_CUT_OFF}};
+    struct session_event ev = kick_event(BROKER_CONTACT_CUT_OFF);
     list_each_item (c, &l->conns, struct broker_conn, link) {
         if (broker_conn_has_ended(c))
             continue;
