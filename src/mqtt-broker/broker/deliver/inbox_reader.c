@@ -168,7 +168,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     c->deliver.reader->is_past_old_format |= in->offset != 0;
     if (in->offset != 0 && r != SESSION_DELIVER_E_FULL)
         offset_remember(c->deliver.reader, in);
-    if (c->deliver.members && in->qos == 2)
+    if (c->deliver.members && in->qos == 2 && r != SESSION_DELIVER_E_FULL)
         broker_member_on_read(c, in);
     if (unlikely(is_replay) && r != SESSION_DELIVER_E_FULL)
         broker_retained_replay_done(c, in);
