@@ -53,8 +53,10 @@ static void init_raft_conf(struct kv *kv)
 
 static bool has_quorum(void *kv, unsigned loop)
 {
-    const struct cluster_view *view = ((struct kv *)kv)->loop[loop].cluster_view;
-    return view ? cluster_ranges_have_quorum(view, kv_is_ready(kv)) : kv_is_ready(kv);
+    const struct kv_loop *l = &((struct kv *)kv)->loop[loop];
+    if (l->cluster_view == NULL)
+        return kv_is_ready(kv);
+    return cluster_ranges_have_quorum(l->cluster_view, kv_is_ready(kv), net_loop_now(l->net));
 }
 
 static void create_clients(struct kv *kv)

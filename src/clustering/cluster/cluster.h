@@ -132,14 +132,19 @@ size_t cluster_live_count(const struct cluster_view *s);
  * then on, and do not accept this node either. */
 void cluster_protocol_min_raise(struct cluster_view *s, uint16_t version);
 
-/* See contact_ranges_have_quorum. */
-static inline bool cluster_ranges_have_quorum(const struct cluster_view *s, bool are_all_led)
+/* See contact_ranges_have_quorum. A node that loses packets suspects healthy ones, and the others believe it
+ * for a moment. So a member counts as alive until it has had the time to refute that. */
+static inline bool cluster_ranges_have_quorum(const struct cluster_view *s, bool are_all_led,
+                                              usec_t now)
 {
     const struct cluster_member *m;
     size_t alive = 0, failed = 0;
     for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++) {
-        alive += m->state == CLUSTER_ST_ALIVE;
-        failed += m->state == CLUSTER_ST_SUSPECT || m->state == CLUSTER_ST_DEAD;
+        bool is_rumour = m->state == CLUSTER_ST_SUSPECT && now < m->since + CONTACT_PROBE_USEC;
+        if (m->state == CLUSTER_ST_ALIVE || is_rumour)
+            alive++;
+        else if (m->state == CLUSTER_ST_SUSPECT || m->state == CLUSTER_ST_DEAD)
+            failed++;
     }
     return contact_ranges_have_quorum(alive, failed, are_all_led);
 }

@@ -306,7 +306,8 @@ static void on_check_timer(void *arg, usec_t now)
 bool broker_contact_lacks_quorum(const struct broker_loop *l)
 {
     return broker_peer_view(l) &&
-           !cluster_ranges_have_quorum(broker_peer_view(l), stores_are_all_led(l->stores));
+           !cluster_ranges_have_quorum(broker_peer_view(l), stores_are_all_led(l->stores),
+                                       broker_loop_now(l));
 }
 
 bool broker_contact_is_overdue(const struct broker_loop *l, usec_t since)
