@@ -105,6 +105,19 @@ static usec_t served_until(struct broker_conn *c)
     return is_by_server ? broker_loop_now(c->loop) : 0;
 }
 
+/* The inbox may have taken this node for dead, and queued later messages for the session since. */
+static bool may_have_lost_session(struct broker_conn *c)
+{
+    if (broker_contact_has_moved(c) || c->client.end_cause == SESSION_END_INBOX_TRANSIENT_ERROR)
+        return true;
+
+    bool has_hung = false;
+    usec_t now = net_clock_now();
+    usec_t away_since = contact_sent_at(broker_contact_get(c->loop), c->opened_at, now, &has_hung);
+    return away_since != 0 &&
+           usec_until(away_since, now) > CONTACT_SUSPICION_USEC - CONTACT_TAKEOVER_USEC;
+}
+
 void broker_connect_detach(struct broker_conn *c)
 {
     if (broker_order_await_unconfirmed(c))
@@ -131,8 +144,7 @@ void broker_connect_detach(struct broker_conn *c)
     broker_exchange_flush(c);
     broker_conn_ref(c);
     stores_detach(c->loop->stores, &s, &d, detach_done, c);
-    broker_undelivered_return(c, broker_contact_has_moved(c) ||
-                                     c->client.end_cause == SESSION_END_INBOX_TRANSIENT_ERROR);
+    broker_undelivered_return(c, may_have_lost_session(c));
 }
 
 static void ticket_finish(struct broker_conn *c)
