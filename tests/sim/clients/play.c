@@ -44,7 +44,7 @@ void play_record(struct history_line line)
     history_add(&play.history, line);
     if (line.kind == HISTORY_PUBLISH || line.kind == HISTORY_PUBACK ||
         line.kind == HISTORY_ACKNOWLEDGE || line.kind == HISTORY_CONNECT ||
-        line.kind == HISTORY_STALL)
+        line.kind == HISTORY_RECEIVE || line.kind == HISTORY_STALL)
         play.busy_at = usec_max(play.busy_at, line.at + line.delay * USEC_SEC);
     if (!play.is_verbose)
         return;

@@ -3,7 +3,7 @@
 #include "sim/model/model.h"
 
 #define HEADER_BYTES_MAX 64              /* of a PUBLISH, beside its topic and payload */
-#define STORE_USEC_MAX (200 * USEC_MSEC) /* for one retained message, with tiny tables */
+#define STORE_USEC_MAX (200 * USEC_MSEC) /* for one message, with tiny tables */
 #define DISCONNECT_WITH_WILL 4
 
 bool may_have_expired(const struct message *msg, usec_t at)
@@ -79,24 +79,38 @@ bool has_rival(const struct message *msg, struct span s)
     return false;
 }
 
+/* An operator may delete the session of a client that has closed, while its last packets still wait. */
+static bool may_be_deleted_midway(const struct model *m, const struct connection *c)
+{
+    return c->last_packet_count > 0 && c->ended_at != USEC_NEVER &&
+           intervened_at(m, c->client, HISTORY_DELETE, end_at_broker(m, c)) != USEC_NEVER;
+}
+
 /* A client that stays, or that leaves with DISCONNECT, has given the node all that it has sent before. */
-static bool has_reached_node(const struct message *msg, usec_t settled)
+static bool has_reached_node(const struct model *m, const struct message *msg, usec_t settled)
 {
     const struct connection *c = msg->last_connection;
     if (!c->session || c->has_stalled || msg->send_count > 1 || may_be_cut_short(c))
         return false;
-    return c->ended_at > settled || (c->disconnect && c->ending == ENDING_CLOSED);
+    return c->ended_at > settled ||
+           (c->disconnect && c->ending == ENDING_CLOSED && !may_be_deleted_midway(m, c));
 }
 
-/* GUARANTEES, "Overload": a packet waits for those before it. No answer shows when a burst of retained messages
- * with QoS 0 is through, but a delivery does. */
+/* GUARANTEES, "Overload": a packet waits for those before it. No answer shows when a burst of messages with
+ * QoS 0 is through, but a delivery does. */
 static usec_t burst_until(const struct message *msg)
 {
     struct connection *c = msg->last_connection;
-    if (msg->line->qos == 0 && msg->line->retain)
+    if (msg->line->qos == 0)
         c->stored_until = usec_max(c->stored_until, msg->line->at) + STORE_USEC_MAX;
-    return msg->deliveries.count > 0 ? usec_min(c->stored_until, msg->deliveries.at[0]->line->at)
-                                     : c->stored_until;
+    if (msg->deliveries.count == 0)
+        return c->stored_until;
+
+    /* The first receiver may have got it before it was stored for the others. */
+    usec_t delivered_at = msg->deliveries.at[0]->line->at;
+    usec_t until = usec_min(c->stored_until, delivered_at);
+    c->stored_until = usec_min(c->stored_until, delivered_at + MODEL_PROMPT_USEC);
+    return until;
 }
 
 /* A message behind a packet without an answer may wait long after its client has left. The CONNACK of the next
@@ -137,7 +151,7 @@ static void publish_derive(const struct model *m, struct message *msg)
         (struct span){sent_at, settled_at(m, turn_at(msg->last_connection, last_sent_at))};
     msg->effect.until = usec_max(msg->effect.until, burst_until(msg));
     msg->effect.until = usec_max(msg->effect.until, backlog_until(m, msg));
-    msg->is_certain = is_healthy(m, msg->effect) && has_reached_node(msg, msg->effect.until);
+    msg->is_certain = is_healthy(m, msg->effect) && has_reached_node(m, msg, msg->effect.until);
 }
 
 static bool may_be_sent_away(const struct model *m, struct span served)
@@ -163,8 +177,9 @@ static void will_derive(const struct model *m, struct message *will)
     will->effect = (struct span){from, settled_at(m, usec_add(end.until, delay))};
 
     bool is_withdrawn = c->disconnect && c->disconnect->code != DISCONNECT_WITH_WILL;
-    bool is_orderly =
-        c->ending == ENDING_CLOSED && end.from == (c->disconnect ? c->disconnect->at : 0);
+    bool is_orderly = c->ending == ENDING_CLOSED &&
+                      end.from == (c->disconnect ? c->disconnect->at : 0) &&
+                      !may_be_deleted_midway(m, c);
     bool has_returned = delay > 0 && next && next->is_present && next->accepted_at < from;
     bool may_return = delay > 0 && next && next->connect->at <= will->effect.until;
     bool is_calm = is_healthy(m, (struct span){end.from, will->effect.until});

@@ -48,8 +48,7 @@ struct connection {
     usec_t accepted_at, ended_at;       /* as the client has seen them, or USEC_NEVER */
     usec_t
         rival_until; /* it has no order with the connections of its client that begin until then */
-    usec_t
-        stored_until; /* its retained messages of QoS 0 so far, if each waits for the one before */
+    usec_t stored_until; /* its messages of QoS 0 so far, if each waits for the one before */
     enum ending ending;
     uint32_t code; /* of a refusal, or of the DISCONNECT of its node */
     const struct history_line *disconnect, *alive;

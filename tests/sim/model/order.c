@@ -89,14 +89,16 @@ static bool may_be_duplicate(const struct model *m, const struct delivery *d)
     return is_repeated;
 }
 
-/* LIMITS, "Links that fail": publishers stop waiting for a node that has failed, and its subscribers of QoS 0 "can
+/* LIMITS, "Links that fail": publishers stop waiting for a node that has failed, and its remaining subscribers "can
  * get the messages of two connections of a publisher in the wrong order". */
 static bool may_be_passed(const struct model *m, const struct delivery *d,
                           const struct message *late)
 {
     const struct connection *c = d->connection;
     const struct span way = {d->message->effect.from, d->line->at};
-    return d->line->qos == 0 && !is_persistent(c) && is_concerned(m, c->connect->node, way) &&
+    bool may_remain =
+        d->line->qos == 0 || (c->will && may_still_be_sick(m, c->connect->node, d->line->at));
+    return may_remain && !is_persistent(c) && is_concerned(m, c->connect->node, way) &&
            (is_will(d->message) || is_will(late) || d->message->connection != late->connection);
 }
 
