@@ -45,6 +45,18 @@ usec_t contact_sent_at(struct contact *c, usec_t opened_at, usec_t now, bool *ou
     return may_have_moved ? usec_max(c->cut_off.began_at, opened_at) : 0;
 }
 
+/* A period begins up to a check and a lease after the real absence. */
+bool contact_may_have_seemed_dead(struct contact *c, usec_t opened_at, usec_t now)
+{
+    bool has_hung = false;
+    if (contact_sent_at(c, opened_at, now, &has_hung) == 0)
+        return false;
+
+    struct contact_period away = has_hung ? c->hang : c->cut_off;
+    usec_t length = usec_until(away.began_at, away.ended_at != 0 ? away.ended_at : now);
+    return length > CONTACT_SUSPICION_USEC - CONTACT_TAKEOVER_USEC;
+}
+
 bool contact_is_view_reliable(const struct contact *c, usec_t now)
 {
     if (c->unresponsive_at != 0 && now <= usec_add(c->unresponsive_at, CONTACT_REFUTE_USEC))

@@ -108,14 +108,9 @@ static usec_t served_until(struct broker_conn *c)
 /* The inbox may have taken this node for dead, and queued later messages for the session since. */
 static bool may_have_lost_session(struct broker_conn *c)
 {
-    if (broker_contact_has_moved(c) || c->client.end_cause == SESSION_END_INBOX_TRANSIENT_ERROR)
-        return true;
-
-    bool has_hung = false;
-    usec_t now = net_clock_now();
-    usec_t away_since = contact_sent_at(broker_contact_get(c->loop), c->opened_at, now, &has_hung);
-    return away_since != 0 &&
-           usec_until(away_since, now) > CONTACT_SUSPICION_USEC - CONTACT_TAKEOVER_USEC;
+    return broker_contact_has_moved(c) ||
+           c->client.end_cause == SESSION_END_INBOX_TRANSIENT_ERROR ||
+           contact_may_have_seemed_dead(broker_contact_get(c->loop), c->opened_at, net_clock_now());
 }
 
 void broker_connect_detach(struct broker_conn *c)
