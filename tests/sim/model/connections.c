@@ -201,6 +201,8 @@ static void check_wait(struct model *m, const struct connection *c, const struct
     wait.from = usec_min(wait.from, wait.until);
     if (wait.until - wait.from > ANSWER_USEC_MAX)
         wait.from = last_progress(m, c, sent, wait);
+    if (wait.until - wait.from > ANSWER_USEC_MAX && is_busy(m, sent, sent->at))
+        wait.from = usec_max(wait.from, usec_min(cleared_at(m, sent->at - 1), wait.until));
 
     char kind[CHECK_KIND_MAX];
     usec_t usec = wait.until - wait.from;
@@ -243,8 +245,9 @@ static void check_stranded(struct model *m, const struct connection *c)
             continue;
 
         usec_t due_at = usec_add(usec_max(f->line->at, c->accepted_at), STRANDED_USEC_MAX);
+        struct span isolated = {f->line->at, due_at};
         if (due_at < usec_min(f->ended_at, c->ended_at) && !c->has_stalled &&
-            !has_fault_named(m, "pause", (struct span){f->line->at, due_at}))
+            !has_fault_named(m, "pause", isolated) && !has_fault_named(m, "power", isolated))
             model_report(m, due_at, "stranded", "%s stays at node %u, which is cut off",
                          c->client->name, c->connect->node);
     }

@@ -114,9 +114,15 @@ usec_t next_quiet(const struct model *m, usec_t at)
     return USEC_NEVER;
 }
 
+usec_t cleared_at(const struct model *m, usec_t sent_at)
+{
+    size_t count = count_requests_until(m->requests.at, m->requests.count, sent_at);
+    return count > 0 ? usec_max(sent_at, m->requests.at[count - 1]->cleared_at) : sent_at;
+}
+
 usec_t settled_at(const struct model *m, usec_t sent_at)
 {
-    usec_t soon = usec_add(sent_at, MODEL_PROMPT_USEC);
+    usec_t soon = usec_add(cleared_at(m, sent_at), MODEL_PROMPT_USEC);
     return is_healthy(m, (struct span){sent_at, soon}) ? soon : next_quiet(m, soon);
 }
 

@@ -272,6 +272,10 @@ static bool is_cause_possible(const struct model *m, const struct client *client
                               const struct history_line *drop)
 {
     struct span when = {usec_until(LOGGED_USEC, drop->at), drop->at};
+    /* A connection returns its unsent messages of QoS 0 to a session that the next one may have ended. */
+    if (has_cause(drop, "session_ended") && drop->qos == 0 &&
+        has_asked_for_clean_start(client, drop->at))
+        return true;
     if (has_cause(drop, "session_ended"))
         return may_have_ended(m, client, when) || !is_healthy(m, when) ||
                ejected_at(m, client, when) != USEC_NEVER;

@@ -77,7 +77,10 @@ struct client {
 /* A PUBLISH, SUBSCRIBE or UNSUBSCRIBE that demands an answer. */
 struct request {
     const struct history_line *line;
+    const struct connection *connection;
     usec_t answered_at;
+    usec_t
+        cleared_at; /* the last answer to a request of any client up to this one, while nothing failed */
     usec_t all_answered_at; /* this one, and those before it in its connection */
     uint32_t code;
 };
@@ -142,6 +145,7 @@ struct model {
     usec_t recovery_usec, ended_at;
     ARRAY(struct client) clients;
     ARRAY(struct connection) connections;
+    ARRAY(struct request) requests;
     ARRAY(struct message) messages;
     ARRAY(struct topic) topics;
     ARRAY(struct group) groups;
@@ -237,6 +241,10 @@ bool has_fault_named(const struct model *m, const char *name, struct span s);
 /* The first quiet moment from then on, or USEC_NEVER. */
 usec_t next_quiet(const struct model *m, usec_t at);
 
+/* GUARANTEES, "Overload": clients wait while they offer more than the stores finish. Returns when the nodes were through
+ * with the requests that all clients had sent by then. */
+usec_t cleared_at(const struct model *m, usec_t sent_at);
+
 /* By when a packet of that time has taken effect, if it does. */
 usec_t settled_at(const struct model *m, usec_t sent_at);
 
@@ -290,6 +298,9 @@ bool may_be_throttled(const struct connection *c);
 /* LIMITS, "Links that fail": the next connection "waits for up to 5 seconds while the node reads the last
  * packets of an earlier one". Tells whether c has left so many without an answer. */
 bool may_be_cut_short(const struct connection *c);
+
+/* How many of these requests, which are in the order of time, were sent by then. */
+size_t count_requests_until(struct request *const *requests, size_t count, usec_t at);
 
 /* GUARANTEES, "Overload": a packet waits for those before it in its connection. Returns when it is the turn
  * of one that was sent at this time, or when the connection has ended without the answers. */

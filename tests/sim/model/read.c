@@ -126,8 +126,9 @@ static struct request *request_new(struct model *m, struct connection *c,
                                    const struct history_line *line)
 {
     struct request *request = model_new(m, sizeof *request);
-    *request = (struct request){.line = line, .answered_at = USEC_NEVER};
+    *request = (struct request){.line = line, .connection = c, .answered_at = USEC_NEVER};
     array_add(m, c->requests, request);
+    array_add(m, m->requests, request);
     return request;
 }
 

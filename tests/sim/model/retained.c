@@ -2,6 +2,9 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "sim/model/model.h"
 
+#define COPIES_MAX 500 /* half of the limit for QoS 0 */
+#define BURST_USEC (10 * USEC_SEC)
+
 /* One topic at one moment. */
 struct state {
     const struct topic *topic;
@@ -181,6 +184,31 @@ static bool may_be_lost_push(const struct model *m, const struct state *s,
            !is_healthy(m, last->effect);
 }
 
+/* LIMITS, "The last retained message": the queue keeps such messages "while they take less than half of its limit". */
+static bool may_lack_copy(const struct model *m, const struct state *s)
+{
+    const struct message *last = s->stored ? s->stored : last_clear(s);
+    size_t count = 0;
+    array_each (msg, m->messages)
+        count += msg->line->retain && msg->line <= last->line &&
+                 msg->line->at + BURST_USEC > last->line->at;
+    return count > COPIES_MAX;
+}
+
+/* GUARANTEES, "The rule": "a QoS 1 duplicate can follow later messages". The stored one has come again behind
+ * it, but the client has ignored that repetition of QoS 2. */
+static bool is_duplicate_behind_stored(const struct state *s, const struct delivery *last)
+{
+    if (!last->line->dup || last->line->qos != 1 || !s->stored)
+        return false;
+
+    array_each (d, s->stored->deliveries)
+        if (d->connection->session == last->connection->session && d->line->qos == 2 &&
+            d->connection != last->connection)
+            return true;
+    return false;
+}
+
 #define LEFT_OPEN "wrong picture: QoS 2 that its publisher gives up"
 
 static bool is_left_open(const struct message *msg)
@@ -201,6 +229,9 @@ static void check_picture(struct model *m, const struct state *s, const struct c
     if (may_be_hidden(m, s, c, sub) || may_be_half_done(m, s->stored) || may_be_half_cleared(m, s))
         return;
 
+    if (may_be_lost_push(m, s, c, sub) && may_lack_copy(m, s))
+        return;
+
     /* GUARANTEES, "The rule": "A new subscription gets all matching retained messages." */
     if (!last) {
         bool is_live = sub->line < s->stored->line && may_be_lost_push(m, s, c, sub);
@@ -215,7 +246,8 @@ static void check_picture(struct model *m, const struct state *s, const struct c
 
     /* LIMITS, "The last retained message": "The subscriber has got a newer message without RETAIN". */
     bool is_plain = last->message && !last->message->line->retain;
-    if (is_plain || last->line->at < sub->certain.from || may_be_half_done(m, last->message))
+    if (is_plain || last->line->at < sub->certain.from || may_be_half_done(m, last->message) ||
+        is_duplicate_behind_stored(s, last))
         return;
 
     const char *kind = "wrong picture";

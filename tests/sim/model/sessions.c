@@ -31,17 +31,22 @@ bool may_be_cut_short(const struct connection *c)
     return c->next && c->last_packet_count > LONG_BACKLOG_COUNT;
 }
 
-usec_t turn_at(const struct connection *c, usec_t sent_at)
+size_t count_requests_until(struct request *const *requests, size_t count, usec_t at)
 {
-    size_t count = 0; /* of the requests before it */
-    for (size_t end = c->requests.count; count < end;) {
-        size_t middle = (count + end) / 2;
-        if (c->requests.at[middle]->line->at <= sent_at)
-            count = middle + 1;
+    size_t first = 0;
+    for (size_t end = count; first < end;) {
+        size_t middle = (first + end) / 2;
+        if (requests[middle]->line->at <= at)
+            first = middle + 1;
         else
             end = middle;
     }
+    return first;
+}
 
+usec_t turn_at(const struct connection *c, usec_t sent_at)
+{
+    size_t count = count_requests_until(c->requests.at, c->requests.count, sent_at);
     usec_t at = count > 0 ? c->requests.at[count - 1]->all_answered_at : c->accepted_at;
     bool is_last = at == USEC_NEVER || sent_at + MODEL_PROMPT_USEC > c->ended_at;
     if (is_last && c->session && may_be_cut_short(c))
@@ -272,6 +277,20 @@ static void turns_derive(struct connection *c)
     }
 }
 
+static void backlogs_derive(const struct model *m)
+{
+    usec_t at = 0;
+    array_each (r, m->requests) {
+        const struct connection *c = r->connection;
+        bool is_only_load = r->answered_at != USEC_NEVER && !c->has_stalled &&
+                            c->accepted_at <= r->line->at &&
+                            is_healthy(m, (struct span){r->line->at, r->answered_at});
+        if (is_only_load)
+            at = usec_max(at, r->answered_at);
+        r->cleared_at = at;
+    }
+}
+
 /* LIMITS, "Links that fail": two connections have no order if the first had no CONNACK, and "they began within
  * half a second or a failure has delayed the first". */
 static void rivals_derive(const struct model *m, struct connection *c)
@@ -283,6 +302,7 @@ static void rivals_derive(const struct model *m, struct connection *c)
 
 void sessions_derive(struct model *m)
 {
+    backlogs_derive(m);
     array_each (c, m->connections) {
         turns_derive(c);
         rivals_derive(m, c);

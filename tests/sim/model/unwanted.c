@@ -238,7 +238,7 @@ static void check_repetition(struct model *m, const struct delivery *d,
     if (first->may_be_copy) {
         if (is_same_connection && !first->line->retain && msg->send_count == 1 &&
             d->line->qos > 0 && is_persistent(d->connection) && first->line->qos == 0 &&
-            !may_need_copy(first))
+            is_healthy(m, between) && !may_need_copy(first))
             REPORT(m, d,
                    msg->answered_at > first->line->at && !is_will(msg)
                        ? "twice: copy of a message on its way"

@@ -15,6 +15,7 @@ struct active {
 };
 
 static struct list actives = {&actives, &actives};
+static uint32_t last_number;
 
 /* A bit for each node that the fault concerns. */
 static uint32_t nodes_of(const struct action *a)
@@ -188,9 +189,8 @@ static void on_end(struct sys_event *event)
 
 struct active *fault_open(const struct action *a)
 {
-    static uint32_t count;
     struct active *f = mem_new(sizeof *f);
-    *f = (struct active){.end.fn = on_end, .action = a, .number = ++count};
+    *f = (struct active){.end.fn = on_end, .action = a, .number = ++last_number};
     list_push_back(&actives, &f->link);
     play_record((struct history_line){.kind = HISTORY_FAULT,
                                       .name = action_name(a->kind),
@@ -219,4 +219,12 @@ struct active *fault_open(const struct action *a)
 void fault_begin(const struct action *a)
 {
     sys_event_set(&fault_open(a)->end, sys_now() + a->duration);
+}
+
+void fault_note_hang(uint32_t node)
+{
+    struct history_line line = {
+        .kind = HISTORY_FAULT, .name = "loop-hangs", .number = ++last_number, .nodes = 1u << node};
+    play_record(line);
+    play_record((struct history_line){.kind = HISTORY_RECOVERY, .number = line.number});
 }

@@ -10,6 +10,7 @@
 #include "kv/kv.h"
 #include "net/loop.h"
 #include "sim/mqtt/simulation.h"
+#include "sim/system/kernel.h"
 #include "stores/stores.h"
 
 #define TINY_FACTOR_MAX 4u
@@ -152,7 +153,11 @@ const struct broker_targets *
 __wrap_broker_targets_match(struct broker_loop *l, struct broker_tenant *tenant, struct str topic)
 {
     const struct broker_targets *targets = __real_broker_targets_match(l, tenant, topic);
+    usec_t began_at = sys_now();
     sys_preempt_until(has_caught_up, l->stores);
+    if (sys_now() - began_at > CONTACT_HANG_USEC - USEC_SEC / 10)
+        fault_note_hang((uint32_t)(sys_current()->host - sys_host(0)));
+
     falls_behind = play.settings->has_long_turns && is_rare();
     return targets;
 }

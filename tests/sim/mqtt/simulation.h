@@ -46,6 +46,9 @@ void fault_begin(const struct action *a);
 struct active *fault_open(const struct action *a);
 void fault_close(struct active *f);
 
+/* A preemption has just ended that the node takes for a hang. */
+void fault_note_hang(uint32_t node);
+
 /* A fault of this kind that lasts now, or NULL. */
 const struct action *fault_find(enum action_kind kind);
 
