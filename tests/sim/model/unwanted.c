@@ -228,13 +228,6 @@ static void check_repetition(struct model *m, const struct delivery *d,
     if (is_will(msg) && !is_persistent(d->connection) && !is_healthy(m, between))
         return;
 
-    /* The same page: a will "can also come twice if an operator deletes the session while a failure holds up its
-     * CONNECT". The node cannot tell that from an attach that was lost. */
-    struct span opening = {msg->connection->connect->at, msg->connection->accepted_at};
-    if (is_will(msg) && !is_healthy(m, opening) &&
-        intervened_at(m, msg->connection->client, HISTORY_DELETE, opening) != USEC_NEVER)
-        return;
-
     if (first->may_be_copy) {
         if (is_same_connection && !first->line->retain && msg->send_count == 1 &&
             d->line->qos > 0 && is_persistent(d->connection) && first->line->qos == 0 &&

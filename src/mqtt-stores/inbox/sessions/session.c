@@ -180,12 +180,27 @@ uint64_t inbox_session_work_bytes(const struct inbox_session *s, bool may_end)
     return will_bytes + row_count * inbox_deletion_bytes(s->tenant->len + s->client_len);
 }
 
+/* The owner has not ended this session itself, and may still wait for the answer to its attach. If it attached again,
+ * its will would be published twice. */
+static void remember_orphan(struct inbox_machine *m, const struct inbox_session *s)
+{
+    if (s->owner_entry == NULL || s->will == NULL)
+        return;
+
+    struct inbox_orphan o = {inbox_name_hash(inbox_session_tenant(s), inbox_session_client(s)),
+                             s->token};
+    if (m->sessions.orphans == NULL)
+        m->sessions.orphans = mem_new(INBOX_ORPHAN_SLOTS * sizeof *m->sessions.orphans);
+    m->sessions.orphans[o.hash % INBOX_ORPHAN_SLOTS] = o;
+}
+
 /* Publishes the will and deletes all rows: subscriptions (SUB), queues, inbound QoS 2 exchanges
  * (INBOUND), and those that a session has once. Frees s. */
 void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
                        enum inbox_drop_cause cause)
 {
     struct inbox_machine *m = st->m;
+    remember_orphan(m, s);
     inbox_presence_end(st, s, cause == INBOX_DROP_DELETED ? STR("BY_SERVER") : STR("KICKED"));
     inbox_session_publish_will(st, s);
     inbox_notify_routes_gone(st, s, inbox_subs_encoded(s));
@@ -242,21 +257,13 @@ void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s)
     inbox_live_free_if_empty(st->m, s);
 }
 
-/* Detaches a session whose owner was taken for dead. If that ends the session and publishes a will,
- * remembers the token: the owner may be alive, and must not repeat its attach. */
 void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_session *s,
                                  uint64_t alive_hlc)
 {
-    struct inbox_machine *m = st->m;
     inbox_presence_end(st, s, STR("NODE_FAILED"));
     inbox_notify_routes_in_doubt(st, s);
-    if (s->expiry_sec == 0 && s->will != NULL) {
-        struct inbox_orphan o = {inbox_name_hash(inbox_session_tenant(s), inbox_session_client(s)),
-                                 s->token};
-        if (m->sessions.orphans == NULL)
-            m->sessions.orphans = mem_new(INBOX_ORPHAN_SLOTS * sizeof *m->sessions.orphans);
-        m->sessions.orphans[o.hash % INBOX_ORPHAN_SLOTS] = o;
-    }
+    if (s->expiry_sec == 0)
+        remember_orphan(st->m, s);
     inbox_session_amend_will(st, s, /*delay_sec_min=*/0, alive_hlc);
     inbox_session_detach(st, s);
 }

@@ -30,7 +30,7 @@ struct inbox_pending_will {
     struct inbox_assigned assigned;
 };
 
-/* An attach whose session ended because its owner was taken for dead. */
+/* An attach with a will whose session has ended behind the back of its owner: that node was taken for dead, or an operator or a later connection has ended it. */
 struct inbox_orphan {
     uint64_t hash; /* of tenant and client */
     uint64_t token;
@@ -53,10 +53,10 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
                        enum inbox_drop_cause cause);
 /* Detaches a session whose owner has gone. */
 void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s);
-/* The same for an owner that was taken for dead. If the session ends, its token is remembered. */
+/* The same for an owner that was taken for dead. */
 void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_session *s,
                                  uint64_t alive_hlc);
-/* The token of a session that ended in that way, or 0. */
+/* The token of the last such attach of this client, or 0. */
 uint64_t inbox_orphan_token(const struct inbox_machine *m, struct str tenant, struct str client);
 /* Drops and reports all messages. Returns the number of those with QoS 1 or 2 that the client does
  * not have. */

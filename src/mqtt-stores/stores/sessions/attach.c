@@ -282,7 +282,7 @@ static void on_higher_token(struct attach *attach, uint64_t token)
 
 /* The reply to the attach was lost, and the inbox, whose last token is `token`, does not have this
  * connection as owner. Attaches again, except in these cases. The token is ours: the attach took
- * effect, but this node was then taken for dead, and another attach would publish the will twice.
+ * effect, but its session has been ended since, and another attach would publish the will twice.
  * The token is higher: there is a later owner. There is no token, and enough time has passed for a
  * later owner whose session has ended, and of whose claim this node may not have learned. */
 static void on_not_attached(struct attach *attach, uint64_t token)
