@@ -248,6 +248,15 @@ static bool may_have_ended(const struct model *m, const struct client *client, s
     return false;
 }
 
+static bool has_left_clean_connection_unread(const struct client *client, struct span when)
+{
+    for (const struct connection *c = client->first; c; c = c->next)
+        if (!is_persistent(c) && c->connect->at <= when.until &&
+            (c->has_stalled || c->ending == ENDING_VANISHED))
+            return true;
+    return false;
+}
+
 static bool has_asked_for_clean_start(const struct client *client, usec_t until)
 {
     for (const struct connection *c = client->first; c; c = c->next)
@@ -291,8 +300,11 @@ static bool is_cause_possible(const struct model *m, const struct client *client
             drop,
             "overtaken")) /* GUARANTEES, "The rule": QoS 0 can be lost when "a leader changes" */
         return m->node_count > 1;
-    if (has_cause(drop, "queue_limit"))
-        return m->queue_limit != 0 || drop->qos == 0 || has_fault_named(m, "full-queues", when);
+    if (has_cause(
+            drop,
+            "queue_limit")) /* LIMITS: "A clean session queues at most 16 MiB", and then it ends */
+        return m->queue_limit != 0 || drop->qos == 0 || has_fault_named(m, "full-queues", when) ||
+               has_left_clean_connection_unread(client, when);
     if (has_cause(drop, "given_up"))
         return may_have_ignored_pubrel(client, drop->at);
     if (has_cause(drop, "not_stored"))

@@ -155,9 +155,10 @@ static void check_copy(struct model *m, const struct delivery *copy)
     if (is_will(early) || early->send_count > 1)
         return;
 
-    /* GUARANTEES, "The rule": "a queued QoS 0 message can come again" after a failure. */
+    /* FIRMWARE, "Settings for a device that sleeps": "Retained messages pass the queued messages of QoS 0". The previous
+     * connection may have returned this one to the queue. */
     bool is_of_previous = copy->asked_at < copy->connection->connect->at;
-    if (is_of_previous && copy->line->qos == 0 && !is_healthy(m, early->effect))
+    if (is_of_previous && copy->line->qos == 0)
         return;
 
     const char *kind =
