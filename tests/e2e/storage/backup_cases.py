@@ -15,6 +15,7 @@ from ctl import checked_output, ctl, ctl_path, run_relayed
 from deadlines import DEADLINE
 from mqtt import PUBLISH, Client
 from queues import BIG, resume
+from releases import wait_switched
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
 
@@ -154,6 +155,28 @@ def test_shared_messages_are_restored_into_other_ranges(w):
         c = resume(n, name)
         assert [c.message(CLUSTER_TIMEOUT)[1] for _ in bodies] == bodies, name
         c.drop()
+
+
+@slow("moves 20 MB through three nodes")
+def test_long_series_of_shared_messages_is_restored(w):
+    """One row of a session refers to all of them, and together they exceed a frame of the links."""
+    nodes, ports = cluster_with_api(w, 3)
+    retry(lambda: assert_voter_count(ports[0], 3))
+    wait_switched(nodes, ports)
+    names, bodies = ["valve", "pump"], [chr(ord("a") + i) * 900000 for i in range(22)]
+    for name in names:
+        subscribed(nodes[0], "firmware", 1, name, **PERSISTENT).disconnect(wait=True)
+    backend = connected(nodes[0])
+    for body in bodies:
+        publish_acked(backend, "firmware", body)
+
+    path = os.path.join(nodes[0].dir, "backup")
+    checked_output(ctl(w, nodes[0], "backup", path))
+    for n in nodes[:2]:  # at most one of them leads the sessions
+        checked_output(ctl(w, n, "--yes", "restore", path))
+    for name in names:
+        c = resume(nodes[2], name)
+        assert [c.message(CLUSTER_TIMEOUT)[1] for _ in bodies] == bodies, name
 
 
 @slow("a backup takes 16 s")

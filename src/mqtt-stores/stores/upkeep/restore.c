@@ -38,10 +38,12 @@ struct stores_restore {
     uint64_t hlc;        /* when the stores were frozen */
     struct buf received; /* and not yet written; it may end within a row */
     struct buf rows;     /* those of the running command, as they are to be written */
+    struct buf
+        needed; /* shared messages that earlier rows refer to: the name and the new key of each */
     struct inbox_restore inbox;
     struct stores_shared_spool shared;
     struct stores_route_purge later_routes, former_routes;
-    bool has_rows;                /* `received` may have a complete row */
+    bool has_rows;                /* `received` may have a complete row, or `needed` a message */
     bool is_abandoned;            /* freed by its owner while a batch was being written */
     struct {                      /* a put or flush that waits for earlier rows */
         struct kv_client *client; /* NULL: a flush */
@@ -125,6 +127,7 @@ struct stores_restore *stores_restore_free(struct stores_restore *restore)
     buf_deinit(&restore->received);
     stores_shared_spool_deinit(&restore->shared);
     buf_deinit(&restore->rows);
+    buf_deinit(&restore->needed);
     stores_route_purge_deinit(&restore->later_routes);
     stores_route_purge_deinit(&restore->former_routes);
     return mem_free(restore);
@@ -246,20 +249,34 @@ static void keep_shared(void *arg, struct str name, struct str message)
     stores_shared_spool_put(&restore->shared, name, message);
 }
 
-/* The ranges are frozen, so their routes stay as they are. Without a route, the write of the row that needs
- * this message fails. */
-static void put_shared(void *arg, struct str name, struct str key)
+/* One row can refer to a whole series of firmware images, which no command could take. */
+static void need_shared(void *arg, struct str name, struct str key)
 {
     struct stores_restore *restore = arg;
-    const struct kv_route *route = kv_client_route_of(restore->put_client, key);
+    kv_client_row_put(&restore->needed, name, key);
+}
+
+/* Moves shared messages from the spool to `rows`, until the command is full. The ranges are frozen, so their routes stay as they are.
+ * Without a route, the write of the row that needs a message fails. */
+static void take_needed(struct stores_restore *restore)
+{
+    struct str rest = buf_str(&restore->needed), name, key;
     struct buf message = {0};
-    if (route != NULL && stores_shared_spool_get(&restore->shared, name, route->tag, &message))
-        row_put(restore, key, buf_str(&message));
+    if (rest.n == 0)
+        return;
+
+    while (restore->rows.n < PUT_BYTES && kv_client_row_next(&rest, &name, &key)) {
+        const struct kv_route *route = kv_client_route_of(restore->put_client, key);
+        message.n = 0;
+        if (route != NULL && stores_shared_spool_get(&restore->shared, name, route->tag, &message))
+            row_put(restore, key, buf_str(&message));
+    }
+    buf_drop(&restore->needed, restore->needed.n - rest.n);
     buf_deinit(&message);
 }
 
 /* Moves complete rows from `received` to `rows`. Starts to add the routes of the subscriptions
- * among them. Shared messages can make the rows much larger than their piece of the backup. */
+ * among them. */
 static void take_rows(struct stores_restore *restore)
 {
     struct str rest = buf_str(&restore->received), key, value;
@@ -270,15 +287,18 @@ static void take_rows(struct stores_restore *restore)
                                             .put = row_put,
                                             .subscribe = restore_route,
                                             .keep_shared = keep_shared,
-                                            .put_shared = put_shared,
+                                            .put_shared = need_shared,
                                             .arg = restore,
                                             .incarnation = restore->inbox.incarnation};
+    take_needed(restore);
     while (restore->rows.n < PUT_BYTES && restore->pending_count <= ROUTES_MAX &&
-           (restore->has_rows = kv_client_row_next(&rest, &key, &value)))
+           (restore->has_rows = kv_client_row_next(&rest, &key, &value))) {
         if (is_inbox)
             inbox_row_restore(&restore->inbox, key, value);
         else
             row_put(restore, key, value);
+        take_needed(restore);
+    }
     buf_drop(&restore->received, restore->received.n - rest.n);
 }
 
