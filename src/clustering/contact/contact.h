@@ -130,5 +130,6 @@ bool contact_detect_hang(struct contact *c, usec_t since, usec_t now);
  * Returns when they may have been sent, but not before opened_at; 0 if they are new. */
 usec_t contact_sent_at(struct contact *c, usec_t opened_at, usec_t now, bool *out_has_hung);
 
-/* Tells whether the loop has recently, and after opened_at, been away for so long that other nodes may have taken it for dead. */
+/* Tells whether the loop has recently, and after opened_at, been away for so long that other nodes may have taken
+ * it for dead. */
 bool contact_may_have_seemed_dead(struct contact *c, usec_t opened_at, usec_t now);

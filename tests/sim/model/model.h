@@ -241,8 +241,8 @@ bool has_fault_named(const struct model *m, const char *name, struct span s);
 /* The first quiet moment from then on, or USEC_NEVER. */
 usec_t next_quiet(const struct model *m, usec_t at);
 
-/* GUARANTEES, "Overload": clients wait while they offer more than the stores finish. Returns when the nodes were through
- * with the requests that all clients had sent by then. */
+/* GUARANTEES, "Overload": clients wait while they offer more than the stores finish. Returns when the nodes were
+ * through with the requests that all clients had sent by then. */
 usec_t cleared_at(const struct model *m, usec_t sent_at);
 
 /* By when a packet of that time has taken effect, if it does. */

@@ -155,8 +155,8 @@ static void check_copy(struct model *m, const struct delivery *copy)
     if (is_will(early) || early->send_count > 1)
         return;
 
-    /* FIRMWARE, "Settings for a device that sleeps": "Retained messages pass the queued messages of QoS 0". The previous
-     * connection may have returned this one to the queue. */
+    /* FIRMWARE, "Settings for a device that sleeps": "Retained messages pass the queued messages of QoS 0". The
+     * previous connection may have returned this one to the queue. */
     bool is_of_previous = copy->asked_at < copy->connection->connect->at;
     if (is_of_previous && copy->line->qos == 0)
         return;

@@ -30,7 +30,8 @@ struct inbox_pending_will {
     struct inbox_assigned assigned;
 };
 
-/* An attach with a will whose session has ended behind the back of its owner: that node was taken for dead, or an operator or a later connection has ended it. */
+/* An attach with a will whose session has ended behind the back of its owner: that node was taken for dead, or an
+ * operator or a later connection has ended it. */
 struct inbox_orphan {
     uint64_t hash; /* of tenant and client */
     uint64_t token;

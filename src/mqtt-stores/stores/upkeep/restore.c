@@ -256,8 +256,8 @@ static void need_shared(void *arg, struct str name, struct str key)
     kv_client_row_put(&restore->needed, name, key);
 }
 
-/* Moves shared messages from the spool to `rows`, until the command is full. The ranges are frozen, so their routes stay as they are.
- * Without a route, the write of the row that needs a message fails. */
+/* Moves shared messages from the spool to `rows`, until the command is full. The ranges are frozen, so their
+ * routes stay as they are. Without a route, the write of the row that needs a message fails. */
 static void take_needed(struct stores_restore *restore)
 {
     struct str rest = buf_str(&restore->needed), name, key;

@@ -136,6 +136,22 @@ START_TEST(hang_counts_from_the_time_of_a_takeover)
 }
 END_TEST
 
+START_TEST(only_a_long_absence_may_have_seemed_a_death)
+{
+    check_after(2 * SEC);
+    run(5 * SEC);
+    ck_assert(!contact_may_have_seemed_dead(&c, OLD, seen.now));
+
+    run(20 * SEC);
+    if (_i == 0)
+        check_after(5 * SEC);
+    else
+        cut_off(5 * SEC);
+    ck_assert(contact_may_have_seemed_dead(&c, OLD, seen.now));
+    ck_assert(!contact_may_have_seemed_dead(&c, /*opened_at=*/seen.now, seen.now));
+}
+END_TEST
+
 /* The process continues for two seconds between the hangs, and does not read everything. */
 START_TEST(packets_read_after_several_hangs_count_from_the_first)
 {
@@ -458,6 +474,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, times_are_those_of_the_protocol);
     tcase_add_test(t, node_without_a_cluster_has_no_hangs);
     tcase_add_test(t, hang_counts_from_the_time_of_a_takeover);
+    tcase_add_loop_test(t, only_a_long_absence_may_have_seemed_a_death, 0, 2);
     tcase_add_test(t, packets_read_after_several_hangs_count_from_the_first);
     tcase_add_test(t, second_hang_is_noticed_although_no_check_has_followed_the_first);
     tcase_add_test(t, silence_that_releases_publishers_is_taken_once);
