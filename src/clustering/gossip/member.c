@@ -464,6 +464,11 @@ static void apply_to_self(struct gossip *g, const struct gossip_msg *m, enum gos
     /* this node was isolated, so its suspects had no chance to refute yet */
     if (state == GOSSIP_ST_DEAD)
         delay_deaths(g);
+
+    /* This node was cut off for some seconds, and has just declared a member dead. The others doubt that while they
+     * suspect this node, but would believe the same rumour behind the refutation. */
+    if (state == GOSSIP_ST_SUSPECT)
+        gossip_queue_clear(&g->rumours, GOSSIP_RANK_GONE);
     gossip_awareness_add(&g->awareness, 1);
     gossip_announce(g, true, GOSSIP_RANK_REFUTE, out);
     gossip_out_add(out, GOSSIP_OUT_REFUTED)->uuid = m->from;
