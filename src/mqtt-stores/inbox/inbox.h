@@ -603,6 +603,9 @@ void inbox_query_state(struct buf *out, struct str tenant, struct str client);
 /* The same without the filters and the message of the will, which may have megabytes. A node of 0.3.0
  * returns them too. */
 void inbox_query_brief_state(struct buf *out, struct str tenant, struct str client);
+/* The same, but `filters` has this one, without its options, if the session subscribes to it. */
+void inbox_query_subscription(struct buf *out, struct str tenant, struct str client,
+                              struct str filter);
 must_use bool inbox_reply_state(struct str reply, struct inbox_state *out);
 
 /* Returns the reply to the attach of this owner with this token, as an inbox_reply without `sent`.

@@ -58,6 +58,13 @@ void inbox_query_brief_state(struct buf *out, struct str tenant, struct str clie
     inbox_put_u64(out, INBOX_TAG(state_query, is_brief), 1);
 }
 
+void inbox_query_subscription(struct buf *out, struct str tenant, struct str client,
+                              struct str filter)
+{
+    inbox_query_brief_state(out, tenant, client);
+    inbox_put_str(out, INBOX_TAG(state_query, filter), filter);
+}
+
 void inbox_query_attached(struct buf *out, struct str tenant, struct str client,
                           const struct inbox_owner *owner, uint64_t token)
 {
@@ -164,13 +171,21 @@ static int query_shared(struct inbox_machine *m, struct str fields, struct buf *
     return request_scan(m, reply, scan);
 }
 
+static void put_one_filter(struct buf *v, struct str filter)
+{
+    struct buf sub = {0};
+    inbox_sub_put(&sub, &(struct inbox_sub){.filter = filter, .spelling = STR("")});
+    inbox_put_str(v, INBOX_TAG(state_record, filters), buf_str(&sub));
+    buf_deinit(&sub);
+}
+
 /* Describes one session. The reply says whether wills are pending even if the session has ended. */
 static int query_state(struct inbox_machine *m, struct str fields, struct buf *reply)
 {
     const struct inbox_state_query f = inbox_state_query_of(fields);
     struct str tenant = f.ref.tenant, client = f.ref.client;
     uint8_t outcome = inbox_validate_name(m, tenant, client);
-    const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
+    struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
     if (outcome == 0 && s == NULL)
         outcome = INBOX_E_NONE;
     buf_put_u8(reply, outcome);
@@ -184,6 +199,8 @@ static int query_state(struct inbox_machine *m, struct str fields, struct buf *r
     struct buf *v = &m->value;
     v->n = 0;
     inbox_state_put(v, s, /*omits_filters=*/f.is_brief != 0);
+    if (f.is_brief && f.filter.n > 0 && inbox_subs_has(s, f.filter))
+        put_one_filter(v, f.filter);
     inbox_put_u64(v, INBOX_TAG(state_record, has_wills), has_wills);
     inbox_put_u64(v, INBOX_TAG(state_record, token), s->token);
     if (s->will && !f.is_brief) { /* not in lists, because it may be large */

@@ -21,7 +21,7 @@
 #include "stores/sessions/purge_progress_priv.h"
 #include "stores/sessions/push_priv.h"
 #include "stores/routes/ended_priv.h"
-#include "stores/routes/route_priv.h"
+#include "stores/routes/late_priv.h"
 #include "stores/core/stores_priv.h"
 
 /* of the QoS 0 messages that wait for an attach on one loop; further ones are dropped */
@@ -146,7 +146,7 @@ static void add_session_routes(struct stores *s, unsigned loop, const struct inb
             continue;
 
         route.incarnation = e->hlc;
-        stores_dist_route_add(&s->client[loop], &route, NULL, NULL);
+        stores_late_route_add(&s->client[loop], &route, sub.filter);
     }
 }
 

@@ -10,9 +10,12 @@
 #include "stores/core/led_priv.h"
 #include "stores/sessions/live_priv.h"
 #include "stores/core/op_priv.h"
-#include "stores/routes/route_priv.h"
+#include "stores/routes/late_priv.h"
 #include "stores/sessions/session_priv.h"
 #include "stores/core/stores_priv.h"
+
+/* A node learns within this time that another one has attached its session, unless its links are failing. */
+#define LATE_USEC CONTACT_HEDGE_USEC
 
 /* A command for one session. The function that creates it determines which union member is used. */
 struct session_op {
@@ -28,8 +31,10 @@ struct session_op {
     bool is_add;                /* for subscriptions: subscribe, not unsubscribe */
     enum outcome inbox_outcome; /* for subscriptions: the outcome of the inbox */
     struct dist_route route;    /* for subscriptions: its texts are views into text */
+    uint64_t attach_seq;        /* for subscriptions */
+    usec_t begun_at;            /* for subscriptions */
     struct buf text;
-    struct str tenant, client; /* views into text */
+    struct str tenant, client, filter; /* views into text */
 };
 
 static void session_op_free(struct session_op *request)
@@ -80,11 +85,22 @@ static void finish_with_outcome(struct session_op *request, enum outcome outcome
 
 /* ---- subscriptions --------------------------------------------------------------------------- */
 
+static bool may_be_overtaken(const struct session_op *request)
+{
+    struct stores_client *c = request->op.client;
+    const struct stores_live_session *live =
+        stores_live_session_find(c, request->tenant, request->client);
+    return live == NULL || live->attach_seq != request->attach_seq ||
+           net_loop_input_now(c->net) > usec_add(request->begun_at, LATE_USEC);
+}
+
 /* Ends a subscribe or unsubscribe. The caller gets the outcome of the inbox, unless the route has
  * failed. */
 static void route_done(void *arg, enum outcome outcome)
 {
     struct session_op *request = arg;
+    if (request->is_add && may_be_overtaken(request))
+        stores_late_route_check(request->op.client, &request->route, request->filter);
     finish_with_outcome(request, outcome == OUTCOME_OK ? request->inbox_outcome : outcome, NULL);
 }
 
@@ -164,9 +180,13 @@ static struct session_op *sub_op_new(struct stores_client *c, const struct store
     const struct codec_topic_filter *f = &sub->filter;
     buf_put_str(&request->text, f->filter);
     buf_put_str(&request->text, f->group);
+    buf_put_str(&request->text, f->text);
+    request->attach_seq = s->attach_seq;
+    request->begun_at = net_loop_now(c->net);
     const uint8_t *client = request->text.p + s->tenant.n, *filter = client + s->client.n;
     request->tenant = str_view(request->text.p, s->tenant.n);
     request->client = str_view(client, s->client.n);
+    request->filter = str_view(filter + f->filter.n + f->group.n, f->text.n);
     request->route = (struct dist_route){
         .tenant = request->tenant,
         .filter = str_view(filter, f->filter.n),

@@ -1,4 +1,5 @@
 /* The stores: routes.  SPDX-License-Identifier: Apache-2.0 */
+#include "stores/routes/late_priv.h"
 #include "unit/mqtt-stores/stores/node.h"
 
 START_TEST(route_matches_after_its_acknowledgement)
@@ -32,6 +33,42 @@ static uint64_t route_count(void)
 {
     return dist_index_tenant_size(stores_index(stores), TENANT);
 }
+
+static struct dist_route route_of(const struct stores_session *s, struct str filter)
+{
+    struct dist_route route;
+    ck_assert(stores_route_of_sub(&(struct inbox_ref){s->tenant, s->client, s->incarnation, 0},
+                                  &(struct inbox_sub){.filter = filter}, &route));
+    route.incarnation = 1;
+    return route;
+}
+
+/* Two additions arrive late. The session has meanwhile unsubscribed from one of the filters. */
+START_TEST(late_route_stays_only_with_its_subscription)
+{
+    struct answer a;
+    struct stores_session s = attach(1, false, &a);
+    struct stores_sub kept = {.options = 1};
+    ck_assert_int_eq(codec_topic_filter_parse(STR("kept"), NULL, &kept.filter), 0);
+    CALL_AND_WAIT(a, stores_sub(client[1], &s, &kept, answer_done, &a));
+
+    /* Only the late addition is to make the route. */
+    struct dist_route kept_route = route_of(&s, STR("kept")),
+                      ended_route = route_of(&s, STR("ended"));
+    kept_route.incarnation = UINT64_MAX;
+    CALL_AND_WAIT(a, stores_dist_route_del(client[1], &kept_route, answer_done, &a));
+    kept_route.incarnation = 1;
+    CALL_AND_WAIT(a, stores_dist_route_add(client[1], &kept_route, answer_done, &a));
+    CALL_AND_WAIT(a, stores_dist_route_add(client[1], &ended_route, answer_done, &a));
+    ck_assert_uint_eq(route_count(), 2);
+
+    stores_late_route_check(client[1], &kept_route, STR("kept"));
+    stores_late_route_check(client[1], &ended_route, STR("ended"));
+    for (usec_t end = net_clock_now() + WAIT_USEC; match_count(STR("ended")) > 0; turn())
+        ck_assert(net_clock_now() < end);
+    ck_assert_uint_eq(match_count(STR("kept")), 1);
+}
+END_TEST
 
 /* Each turn of a loop applies what has been proposed in the turn before. */
 START_TEST(routes_of_an_ended_session_go_in_several_turns)
@@ -84,6 +121,7 @@ TCase *test_case_routes(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, route_matches_after_its_acknowledgement);
     tcase_add_loop_test(t, addition_does_not_wait_for_a_route_that_is_removed, 0, 2);
+    tcase_add_test(t, late_route_stays_only_with_its_subscription);
     tcase_add_test(t, routes_of_an_ended_session_go_in_several_turns);
     tcase_add_test(t, removal_in_a_long_turn_waits_and_spares_a_later_route);
     return t;
