@@ -229,9 +229,11 @@ static void on_answer(void *arg, int outcome, struct str answer)
     struct contact_event ev = {.kind = CONTACT_EV_ANSWER, .now = now, .peer = &s->peer};
     uint64_t skip_age = codec_cursor_u32(&c);
     ev.peer_live_count = codec_cursor_u32(&c);
+
+    /* The publisher may be on this loop, and the subscriber on another one that has no answer yet. */
     if (skip_age != 0)
-        broker_contact_disconnect(l, BROKER_MISSED_BY_ACKNOWLEDGING,
-                                  usec_until((skip_age - 1) * USEC_MSEC, now));
+        broker_contact_on_missed_report(l, BROKER_MISSED_BY_ACKNOWLEDGING,
+                                        (skip_age - 1) * USEC_MSEC);
 
     struct contact_out out = step(l, ev);
     if (out.has_report && !c.bad)
