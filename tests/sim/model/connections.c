@@ -229,7 +229,7 @@ static void check_request(struct model *m, const struct connection *c, const str
 
     /* QUEUES, "A full queue": "A client of MQTT 5 gets PUBACK 0x97". */
     if (r->code == QUOTA_EXCEEDED && r->line->kind == HISTORY_PUBLISH &&
-        has_fault_named(m, "full-queues", wait))
+        may_have_full_queues(m, wait))
         return;
 
     const char *refused =

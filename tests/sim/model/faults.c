@@ -106,6 +106,23 @@ bool has_fault_named(const struct model *m, const char *name, struct span s)
     return false;
 }
 
+/* The request that ends the fault may hang at a node that has failed. */
+bool may_have_full_queues(const struct model *m, struct span s)
+{
+    array_each (f, m->faults) {
+        if (!fault_is(f, "full-queues"))
+            continue;
+
+        struct span lasting = fault_span(m, f);
+        array_each (other, m->faults)
+            if (span_has(fault_span(m, other), f->ended_at))
+                lasting.until = usec_max(lasting.until, fault_span(m, other).until);
+        if (spans_meet(lasting, s))
+            return true;
+    }
+    return false;
+}
+
 usec_t next_quiet(const struct model *m, usec_t at)
 {
     array_each (quiet, m->quiets)

@@ -67,7 +67,7 @@ bool may_be_interrupted(const struct model *m, const struct delivery *d, usec_t 
 bool may_be_refused_unseen(const struct model *m, const struct message *msg)
 {
     return msg->send_count > 1 && msg->connection->connect->version == 5 &&
-           has_fault_named(m, "full-queues", msg->effect);
+           may_have_full_queues(m, msg->effect);
 }
 
 bool has_rival(const struct message *msg, struct span s)
@@ -140,7 +140,7 @@ static void publish_derive(const struct model *m, struct message *msg)
 
         /* QUEUES, "A full queue": it can reach other subscribers if "it was on its way before the queue
          * reached 80 %". */
-        if (has_fault_named(m, "full-queues", msg->effect))
+        if (may_have_full_queues(m, msg->effect))
             msg->is_impossible = false;
         return;
     }
@@ -194,7 +194,7 @@ static void will_derive(const struct model *m, struct message *will)
         is_persistent(c) && may_be_sent_away(m, (struct span){c->connect->at, end.until});
 
     /* QUEUES, "A full queue": "Nobody can repeat a will". It may be dropped and counted. */
-    bool may_be_dropped = has_fault_named(m, "full-queues", will->effect);
+    bool may_be_dropped = may_have_full_queues(m, will->effect);
     will->is_certain = c->session && !is_withdrawn && !may_return && !may_wait && !may_be_dropped &&
                        will->effect.until <= m->ended_at && (will->line->qos > 0 || is_calm);
 }

@@ -276,6 +276,16 @@ static bool may_have_ignored_pubrel(const struct client *client, usec_t until)
     return false;
 }
 
+static bool may_have_reconnected(const struct client *client, struct span when)
+{
+    for (const struct connection *c = client->first; c; c = c->next) {
+        struct span connecting = {c->connect->at, usec_min(c->accepted_at, c->ended_at)};
+        if (c->previous && spans_meet(connecting, when))
+            return true;
+    }
+    return false;
+}
+
 /* GUARANTEES, "Exceptions", has the causes. */
 static bool is_cause_possible(const struct model *m, const struct client *client,
                               const struct history_line *drop)
@@ -285,6 +295,11 @@ static bool is_cause_possible(const struct model *m, const struct client *client
     if (has_cause(drop, "session_ended") && drop->qos == 0 &&
         has_asked_for_clean_start(client, drop->at))
         return true;
+    if (has_cause(drop, "reconnected"))
+        return drop->qos == 0 &&
+               (may_have_reconnected(client, when) || may_have_ended(m, client, when) ||
+                has_asked_for_clean_start(client, drop->at) || !is_healthy(m, when) ||
+                ejected_at(m, client, when) != USEC_NEVER);
     if (has_cause(drop, "session_ended"))
         return may_have_ended(m, client, when) || !is_healthy(m, when) ||
                ejected_at(m, client, when) != USEC_NEVER;
@@ -296,14 +311,14 @@ static bool is_cause_possible(const struct model *m, const struct client *client
         return may_be_purged(m, client, when);
     if (has_cause(drop, "node_failed"))
         return !is_healthy(m, when);
-    if (has_cause(
-            drop,
-            "overtaken")) /* GUARANTEES, "The rule": QoS 0 can be lost when "a leader changes" */
+
+    /* GUARANTEES, "The rule": QoS 0 can be lost when "a leader changes". */
+    if (has_cause(drop, "overtaken"))
         return m->node_count > 1;
     if (has_cause(
             drop,
             "queue_limit")) /* LIMITS: "A clean session queues at most 16 MiB", and then it ends */
-        return m->queue_limit != 0 || drop->qos == 0 || has_fault_named(m, "full-queues", when) ||
+        return m->queue_limit != 0 || drop->qos == 0 || may_have_full_queues(m, when) ||
                has_left_clean_connection_unread(client, when);
     if (has_cause(drop, "given_up"))
         return may_have_ignored_pubrel(client, drop->at);

@@ -237,6 +237,7 @@ usec_t delayed_until(const struct model *m, uint32_t node, usec_t sent_at);
 bool has_faulty_network(const struct model *m, struct span s);
 
 bool has_fault_named(const struct model *m, const char *name, struct span s);
+bool may_have_full_queues(const struct model *m, struct span s);
 
 /* The first quiet moment from then on, or USEC_NEVER. */
 usec_t next_quiet(const struct model *m, usec_t at);

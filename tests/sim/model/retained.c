@@ -162,7 +162,7 @@ static bool may_be_hidden(const struct model *m, const struct state *s, const st
     }
 
     struct span so_far = {0, s->at};
-    return m->queue_limit != 0 || has_fault_named(m, "full-queues", so_far) ||
+    return m->queue_limit != 0 || may_have_full_queues(m, so_far) ||
            may_be_purged(m, c->client, so_far);
 }
 

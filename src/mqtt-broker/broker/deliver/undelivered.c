@@ -130,8 +130,10 @@ void broker_undelivered_keep_pushed(struct broker_loop *l, uint64_t conn_id,
 static void on_inserted(void *arg, const struct stores_inserted *r)
 {
     struct broker_conn *c = arg;
-    if (r->outcome != OUTCOME_OK || r->gone > 0)
+    if (r->outcome != OUTCOME_OK)
         record_loss(c, BROKER_LOSS_SESSION_ENDED);
+    else if (r->gone > 0) /* they would arrive behind later messages */
+        record_loss(c, BROKER_LOSS_RECONNECTED);
     broker_conn_unref(c);
 }
 
