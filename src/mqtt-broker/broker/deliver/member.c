@@ -241,6 +241,13 @@ static void fetch_done(void *arg, const struct stores_fetched *r)
             broker_job_take(m, &r->delivery[i]);
 }
 
+/* UNSUBACK does not wait for a queue that fails. That queue may still pass messages of QoS 0 to the member. */
+static bool has_left_unconfirmed(const struct broker_member *m)
+{
+    bool is_leaving = m->machine.state == MEMBER_STOPPING || m->machine.state == MEMBER_WITHDRAWING;
+    return is_leaving && !m->machine.needs_successor && list_empty(&m->waits);
+}
+
 bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_leased *leased)
 {
     struct broker_loop *l = &((struct broker *)arg)->loop[loop];
@@ -251,7 +258,7 @@ bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_lease
                (m->incarnation != leased->incarnation || m->attach_seq != leased->attach_seq)))
         return false;
     if (d && d->seq == 0) {
-        if (m->conn->is_open)
+        if (m->conn->is_open && !has_left_unconfirmed(m))
             broker_reader_push(m, d->msg);
         return true;
     }
