@@ -63,7 +63,7 @@ groups:
       - alert: BilrostAcknowledgedMessagesDropped
         expr: >
           sum by (cause) (increase(mqtt_dropped_messages_total{job="bilrost", qos="1-2",
-          cause!~"clean_start|session_ended|node_failed|deleted|purged|group_ended|message_expired|not_authorized"}[15m])) > 0
+          cause!~"clean_start|session_ended|node_failed|deleted|purged|group_ended|message_expired|not_authorized|reconnected"}[15m])) > 0
         labels: { severity: critical }
         annotations:
           summary: "messages of QoS 1 or 2 were dropped: {{ $labels.cause }}"
