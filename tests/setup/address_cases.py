@@ -12,7 +12,7 @@ def keepalived(h):
     """The VRRP instances of the file by their addresses."""
     out = {}
     for text in h.read("keepalived.conf").split("vrrp_instance ")[1:]:
-        peers = re.search(r"unicast_peer \{([^}]*)\}", text).group(1).split()
+        peers = "".join(re.findall(r"unicast_peer \{([^}]*)\}", text)).split()
         address = re.findall(r"virtual_ipaddress\w* \{\s*(\S+)", text)[-1]
         out[address] = {"peers": sorted(peers), "text": text, "priority": int(re.search(r"priority (\d+)", text).group(1)),
                         "id": int(re.search(r"virtual_router_id (\d+)", text).group(1))}
@@ -32,7 +32,7 @@ def test_virtual_addresses(w):
     line = h[0].init("--host", "127.0.0.1")
     h[0].start()
     assert h[0].setup("address", "127.0.0.50", "127.0.0.51", env=here).returncode == 0
-    assert keepalived(h[0])["127.0.0.50/32"]["peers"] == []
+    assert "unicast" not in keepalived(h[0])["127.0.0.50/32"]["text"], "keepalived refuses unicast without a peer"
     for i, n in enumerate(h[1:], 2):
         r = n.join(line, "--host", "127.0.0.%d" % i)
         assert r.returncode == 0, r.said

@@ -44,6 +44,7 @@ make_keepalived() { # SEEDS(comma separated)
         [ "$at_host" != "$own" ] || place=${#peers[@]}
         peers+=("${at_host:-$own}")
     done
+    [ ${#peers[@]} -gt 0 ] || peers=("$own") # the last node of a cluster has no seeds
     mapfile -t addresses < <(virtual_addresses)
     mapfile -t ids < <(router_ids "${addresses[@]}")
     cat <<END
@@ -80,12 +81,7 @@ vrrp_instance address_${ids[i]} {
   virtual_router_id ${ids[i]}
   priority $((250 - steps * 200 / ${#peers[@]}))
   advert_int 0.4
-  $preempt
-  unicast_src_ip $own
-  unicast_fault_no_peer
-  unicast_peer {
-$(printf '%s\n' "${peers[@]}" | grep -vxF -- "$own" | sort -u | sed 's/^/    /')
-  }$(track "$(interface_of "$at")" "$(interface_of "$own")")
+  $preempt$(unicast "$own" "${peers[@]}")$(track "$(interface_of "$at")" "$(interface_of "$own")")
   track_script {
     ready_${ids[i]}
   }
@@ -96,6 +92,12 @@ $(held_addresses "$at" "$own" "${ids[i]}")
 END
         i=$((i + 1))
     done
+}
+# keepalived refuses unicast without a peer, so a node that is alone announces itself by multicast.
+unicast() { # OWN PEER...
+    local others
+    others=$(printf '%s\n' "${@:2}" | grep -vxF -- "$1" | sort -u | sed 's/^/    /')
+    [ -z "$others" ] || printf '\n  unicast_src_ip %s\n  unicast_peer {\n%s\n  }' "$1" "$others"
 }
 # A VRRP instance needs an address of the IP version that its own messages use.  If the virtual address has the other version,
 # the instance also gets an unused address on the loopback interface.
