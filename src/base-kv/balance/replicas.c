@@ -6,7 +6,8 @@
  * 2. A dead voter is dropped after its grace period, and only when a live node replaces it or three
  * voters remain. A removed voter is dropped as soon as the others are enough.
  * 3. A new voter is in the zone that has the fewest voters of the range.
- * 4. Nodes with room come first. Only a replica that restores redundancy goes to another node. */
+ * 4. Nodes with room come first. Only a replica that restores redundancy goes to another node.
+ * 5. A range that has one voter only for lack of nodes also has a learner. */
 #include "balance/balance_priv.h"
 
 #define VOTERS_SAFE 3 /* below this number no voter is dropped only because its node is dead */
@@ -322,7 +323,7 @@ static void drop_surplus_learners(struct balance_plan *p, unsigned want, const s
             balance_plan_drop(p, &p->learner[i]);
 }
 
-/* With a learner on every node, a voter that is dropped stays as a learner. */
+/* Where its node would get a learner anyway, a voter that is dropped stays as one. */
 static void keep_dropped_as_learners(struct balance_plan *p)
 {
     for (unsigned i = 0; i < p->range->member_count; i++) {
@@ -346,6 +347,12 @@ bool balance_replicas(const struct balance_analysis *s, const struct range_descr
     unsigned dead = drop_lost_members(&p), want_voters = target_voter_count(&p, dead);
     if (want_voters == 1 && balance_is_removed(s, &d->leader))
         want_voters = 2; /* the leader itself and its successor */
+
+    /* A plant has two servers. A second voter would survive no failure, but the data must be on both. */
+    bool needs_copy = want_voters == 1 && s->view->rule.voter_count > 1 && want_learners == 0;
+    if (needs_copy)
+        want_learners = 1;
+
     make_room_for_successor(&p);
     unsigned voters_kept = p.voters;
     promote_learners(&p, want_voters);
@@ -367,9 +374,9 @@ bool balance_replicas(const struct balance_analysis *s, const struct range_descr
          * return */
         return false;
     drop_surplus_voters(&p, want_voters);
-    if (learner_rule < 0)
+    if (learner_rule < 0 || needs_copy)
         keep_dropped_as_learners(&p);
-    add_learners(&p, want_learners, /*is_repair=*/false);
+    add_learners(&p, want_learners, /*is_repair=*/needs_copy);
     struct balance_vote_move from_failing;
     const struct balance_vote_move *move = find_move_from_failing_voter(&current, &from_failing)
                                                ? &from_failing

@@ -8,7 +8,12 @@ START_TEST(voters_grow_from_one_to_three)
     model_init(&m, 1, 4);
     model_settle(&m, 0);
     model_init(&m, 2, 4);
-    model_settle(&m, 0); /* two voters tolerate no more failures than one */
+    model_settle(&m, 4);
+    for (size_t i = 0; i < m.ranges; i++) {
+        /* two voters tolerate no more failures than one, but each node has the data */
+        ck_assert_uint_eq(model_voters(&m.range[i]), 1);
+        ck_assert_uint_eq(m.range[i].member_count, 2);
+    }
     model_init(&m, 3, 4);
     model_settle(&m, 4 * 2 + 4);
     unsigned leads[3] = {0};
@@ -18,6 +23,20 @@ START_TEST(voters_grow_from_one_to_three)
     }
     for (int i = 0; i < 3; i++)
         ck_assert(leads[i] >= 1 && leads[i] <= 2);
+}
+END_TEST
+
+START_TEST(two_remaining_nodes_keep_their_copies)
+{
+    struct model m;
+    model_init(&m, 3, 4);
+    model_settle(&m, 100);
+    m.node[_i].is_removed = true;
+    model_settle(&m, 100);
+    for (size_t i = 0; i < m.ranges; i++) {
+        ck_assert_uint_eq(model_voters(&m.range[i]), 1);
+        ck_assert_uint_eq(m.range[i].member_count, 2);
+    }
 }
 END_TEST
 
@@ -429,6 +448,7 @@ Suite *suite_balance(void)
     Suite *s = suite_create("balance");
     TCase *t = tcase_create("balancers");
     tcase_add_test(t, voters_grow_from_one_to_three);
+    tcase_add_loop_test(t, two_remaining_nodes_keep_their_copies, 0, 3);
     tcase_add_test(t, second_learner_is_added_after_a_split);
     tcase_add_test(t, dead_voter_is_replaced_after_the_grace_period);
     tcase_add_test(t, dead_voter_stays_during_the_grace_period);
