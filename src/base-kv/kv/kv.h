@@ -261,6 +261,9 @@ struct kv_range_status {
 typedef void kv_status_cb(void *arg, const struct kv_range_status *r);
 void kv_status(struct kv_client *c, kv_status_cb *cb, void *arg);
 
+/* Finds the live node with the newest replica of the range, for KV_CMD_RECOVER. False: there is none. */
+must_use bool kv_survivor_find(struct kv_client *c, struct kv_range_id id, struct uuid *out_node);
+
 /* True if every range of every store has a leader, as far as this node knows. Call it from any
  * loop. */
 bool kv_is_ready(const struct kv *kv);

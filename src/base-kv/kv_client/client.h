@@ -186,5 +186,5 @@ struct kv_command {
 };
 
 /* Runs a command for any range from any node. The command runs at the range's leader; RECOVER runs
- * at the local replica. The reply has no bytes. */
+ * at the replica of node[0]. The reply has no bytes. */
 void kv_client_run(struct kv_client *c, const struct kv_command *cmd, kv_reply_cb *cb, void *arg);

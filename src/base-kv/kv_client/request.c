@@ -150,9 +150,10 @@ static struct uuid choose_peer(struct call *call, const struct kv_client_route *
 {
     struct kv_client *c = call->client;
     const struct kv_request *sent = &call->sent;
-    if (r->info.is_local &&
-        (sent->is_command ? sent->command.kind == KV_CMD_RECOVER
-                          : sent->read == KV_READ_STALE && kv_client_replica_is_local(c, r)))
+    if (sent->is_command && sent->command.kind == KV_CMD_RECOVER)
+        return sent->command.node[0];
+    if (!sent->is_command && r->info.is_local && sent->read == KV_READ_STALE &&
+        kv_client_replica_is_local(c, r))
         return c->store->host->conf.node;
     if (sent->read != KV_READ_REPLICA)
         return kv_client_route_leader(c, r);

@@ -228,6 +228,15 @@ static int head_decode(struct str p, struct head *h)
     return 0;
 }
 
+bool cluster_cipher_sender(const struct cluster_cipher *s, struct str encrypted, struct uuid *out)
+{
+    struct head h;
+    if (head_decode(encrypted, &h) != 0 || h.label != s->label)
+        return false;
+    *out = h.uuid;
+    return true;
+}
+
 /* A packet that is older than the replay window also counts as a replay. */
 static bool is_replay(const struct sender *sender, uint64_t counter)
 {
@@ -468,6 +477,7 @@ bool cluster_cipher_reject_read(struct str packet, struct cluster_cipher_reject 
     out->why = codec_cursor_u8(&c);
     out->env = codec_cursor_bytes(&c, codec_cursor_u8(&c));
     out->keys = codec_cursor_bytes(&c, codec_cursor_u8(&c));
+    out->rest = codec_cursor_bytes(&c, codec_cursor_left(&c));
     return !c.bad;
 }
 

@@ -34,7 +34,8 @@ enum cluster_cipher_outcome {
     CLUSTER_CIPHER_E_REPLAYED, /* received before, or too old */
     /* the peer rejected one of our packets; see cluster_cipher_reject_read */
     CLUSTER_CIPHER_E_REJECT,
-    CLUSTER_CIPHER_E_VERSION, /* another version of the packet format */
+    CLUSTER_CIPHER_E_VERSION,   /* another version of the packet format */
+    CLUSTER_CIPHER_E_FORGOTTEN, /* only in rejects: see forgotten.c */
 };
 
 struct cluster_cipher;
@@ -60,6 +61,9 @@ uint32_t cluster_cipher_label(struct str env);
 /* Appends the encrypted packet. */
 void cluster_cipher_encrypt(struct cluster_cipher *s, struct str packet, struct buf *out);
 
+/* Finds the node that a packet of this cluster names as its sender.  That is not authenticated. */
+bool cluster_cipher_sender(const struct cluster_cipher *s, struct str encrypted, struct uuid *out);
+
 /* Replaces *out by the decrypted packet.  Returns 0 or an outcome. */
 must_use int cluster_cipher_decrypt(struct cluster_cipher *s, struct str encrypted,
                                     struct buf *out);
@@ -79,6 +83,7 @@ struct cluster_cipher_reject {
     uint8_t version; /* packet format of the peer */
     struct str env;  /* env of the peer; points into the packet */
     struct str keys; /* key numbers of the peer, one byte each */
+    struct str rest; /* what the caller of cluster_cipher_reject has appended */
 };
 
 /* Returns false when the packet is not a reject. */

@@ -20,12 +20,13 @@
 
 /* --- effects --- */
 
-static void set_joined(struct cluster *c)
+void cluster_set_joined(struct cluster *c)
 {
     if (c->state.is_joined)
         return;
     c->state.is_joined = true;
     cluster_view_update_queue(c, CLUSTER_EV_JOINED, NULL, NULL);
+    net_timer_set(c->loop0, &c->view_update.refresh, net_loop_now(c->loop0)); /* for the roster */
 }
 
 /* For this effect, e->epoch holds the versions of the member: min << 16 | max. */
@@ -50,7 +51,7 @@ static void log_version_mismatch(struct cluster *c, const struct gossip_effect *
             what, sizeof what,
             "is rejected as a member: it supports protocol versions %u to %u, this node %u to %u",
             min, max, (unsigned)self->version_min, (unsigned)self->version_max);
-    cluster_seeds_result_set(c, &e->addr, what);
+    cluster_seeds_mismatch_set(c, &e->addr, what);
     cluster_log_member(c, e, LOG_LEVEL_WARN, "cluster.member.skew", what);
 }
 
@@ -115,7 +116,7 @@ static void on_cluster_effect(struct cluster *c, const struct gossip_effect *e)
     case GOSSIP_OUT_JOINED:
         log_line(c->log, LOG_LEVEL_NOTICE, "cluster.joined", "joined the cluster: %zu members",
                  gossip_live_count(c->gossip));
-        set_joined(c);
+        cluster_set_joined(c);
         break;
     case GOSSIP_OUT_ALONE:
         log_line(c->log, LOG_LEVEL_WARN, "cluster.alone", "no other live member is known");
@@ -265,7 +266,7 @@ static void on_gossip_timer(void *arg, usec_t now)
 static void on_alone_timeout(void *arg, usec_t now)
 {
     (void)now;
-    set_joined(arg);
+    cluster_set_joined(arg);
 }
 
 /* --- start and stop --- */
@@ -358,7 +359,7 @@ static int open_links(struct cluster *c, const struct cluster_host_conf *conf, c
             .log = c->log,
             .find = cluster_view_peer_find,
             .find_relay = cluster_view_relay_find,
-            .refuses = cluster_view_is_peer_revoked,
+            .refuses = cluster_view_is_peer_refused,
             .lost = cluster_view_on_link_lost,
             .arg = &c->cluster_view[i],
         };
@@ -434,6 +435,7 @@ static void start_gossip(struct cluster *c, const struct cluster_host_conf *conf
     net_timer_set(c->loop0, &c->view_update.refresh, net_loop_now(c->loop0));
     (void)cluster_view_update_member(c, &c->id.uuid);
     c->view_update.rows_changed = true;
+    cluster_roster_init(c);
     cluster_persist_load(c);
     if (c->seeds.cached_count > 0)
         gossip_note_restart(c->gossip, net_loop_now(c->loop0));
@@ -568,6 +570,7 @@ struct cluster *cluster_free(struct cluster *c)
             cluster_view_deinit(&c->cluster_view[i]);
     }
     cluster_keyring_deinit(c);
+    cluster_roster_deinit(c);
     drop_queued_changes(c);
     for (size_t i = 0; i < c->view_update.member_count; i++)
         cluster_shared_member_unref(c->view_update.member[i]);

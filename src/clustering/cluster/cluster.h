@@ -157,8 +157,8 @@ void cluster_member_state_format(const struct cluster_view *s, const struct clus
  * longer, and its replicas are replaced at once.  Returns false while the member is live. */
 bool cluster_member_forget(struct cluster_view *s, const struct uuid *uuid) must_use;
 
-/* True after another member was seen since the start.  Without configured seeds also true after a
- * grace period. */
+/* True after another member was seen since the start.  Without configured seeds, and when all others
+ * were removed or forgotten, also true after a grace period. */
 bool cluster_is_joined(const struct cluster_view *s);
 
 /* The shortest time for which a member is suspected before it is declared dead. */
@@ -167,7 +167,7 @@ usec_t cluster_suspicion_usec_min(void);
 /* True when most other members stopped answering at once, so this node is probably cut off. */
 bool cluster_is_isolated(const struct cluster_view *s);
 
-/* See contact_is_minority.  Nodes that left or were removed do not count. */
+/* See contact_is_minority.  Nodes that left or were removed do not count.  Only for the cluster view of loop 0. */
 bool cluster_is_minority(const struct cluster_view *s);
 /* The same if this node reaches `count` members, itself included. */
 bool cluster_is_minority_of(const struct cluster_view *s, size_t count);

@@ -128,8 +128,30 @@ void cluster_view_broadcast(struct cluster *c, struct shared_update *update);
 bool cluster_view_peer_find(void *cluster_view, const struct uuid *peer, struct link_peer *out);
 bool cluster_view_relay_find(void *cluster_view, const struct uuid *peer, unsigned choice,
                              struct uuid *out);
-bool cluster_view_is_peer_revoked(void *cluster_view, const struct uuid *peer);
+bool cluster_view_is_peer_refused(void *cluster_view, const struct uuid *peer);
 void cluster_view_on_link_lost(void *cluster_view, const struct uuid *peer);
+
+/* --- roster.c --- */
+
+void cluster_roster_init(struct cluster *c);
+void cluster_roster_deinit(struct cluster *c);
+/* After each change of the view of loop 0. */
+void cluster_roster_list_absent(struct cluster *c);
+/* Every few seconds, and not within a step of gossip. */
+void cluster_roster_update(struct cluster *c);
+
+/* --- forgotten.c --- */
+
+/* Returns whether this is the key of the row of a forgotten node, and that node. */
+bool cluster_forgotten_key_parse(struct str key, struct uuid *out_node);
+/* True if either this node or the peer is forgotten, but not both. */
+bool cluster_forgotten_is_apart(const struct cluster_view *s, const struct uuid *peer);
+/* node must be forgotten. */
+void cluster_forgotten_notice_put(const struct cluster *c, const struct uuid *node,
+                                  struct buf *out);
+void cluster_forgotten_notice_read(struct cluster *c, struct str notice);
+void cluster_forgotten_sender_note(struct cluster *c, const struct uuid *node,
+                                   const struct gossip_addr *from);
 
 /* --- seeds.c --- */
 
@@ -161,6 +183,8 @@ struct seeds {
     struct net_timer timer, report; /* resolves the names; logs the results while alone */
     char *own_name;                 /* host name of this node; NULL: its address does not change */
     struct net_resolve *own_query;
+    char mismatch
+        [300]; /* the last member that has other versions and is no seed, and how they differ */
 };
 
 void cluster_seeds_init(struct cluster *c, const struct cluster_host_conf *conf);
@@ -174,6 +198,10 @@ bool cluster_seeds_is_lowest(const struct gossip_addr *resolved, size_t n,
                              size_t peer_count);
 /* Remembers why an exchange with this address failed. */
 void cluster_seeds_result_set(struct cluster *c, const struct gossip_addr *addr, const char *what);
+
+/* The same for a member with other versions, which need not be a seed. */
+void cluster_seeds_mismatch_set(struct cluster *c, const struct gossip_addr *addr,
+                                const char *what);
 
 /* --- persist.c: files --- */
 
@@ -243,6 +271,15 @@ struct cluster {
         bool has_duplicate;           /* another process uses the identity of this node */
         struct net_timer alone_timer; /* when it fires, a node without seeds counts as joined */
     } state;
+    struct {                        /* roster.c */
+        struct shared_list *absent; /* NULL: not listed yet */
+        usec_t complete_at;
+    } roster;
+    struct { /* the last forgotten node whose packets were turned away */
+        struct uuid node;
+        struct gossip_addr addr;
+        usec_t shown_until;
+    } forgotten_sender;
     struct { /* the node leaves the cluster */
         bool is_begun;
         void (*done)(void *arg); /* NULL: not asked, or already called */
@@ -292,6 +329,8 @@ struct cluster {
         usec_t received_write_at; /* when to save the replay counters next */
     } files;
 };
+
+void cluster_set_joined(struct cluster *c);
 
 /* Passes one event to the gossip state machine and carries out its effects.  The only caller of
  * gossip_step. */

@@ -169,7 +169,7 @@ static const char *hello_reject_reason(const struct link_conn *c, const struct c
     if (!is_certificate_for(c, &h->uuid))
         return "the certificate belongs to another node";
     if (c->l->conf.refuses != NULL && c->l->conf.refuses(c->l->conf.arg, &h->uuid))
-        return "the certificate of this node was revoked: run bilrost-setup leave, then join again";
+        return "this node was revoked or forgotten: run bilrost-setup leave, then join again";
     return NULL;
 }
 

@@ -196,6 +196,8 @@ static void results_format(const struct cluster *c, struct buf *out)
         buf_printf(out, "%s%s %s", out->n > begin ? "; " : "", s->text,
                    s->result[0] != 0 ? s->result : "no answer yet");
     }
+    if (c->seeds.mismatch[0] != 0)
+        buf_printf(out, "%s%s", out->n > begin ? "; " : "", c->seeds.mismatch);
 }
 
 void cluster_seeds_results_format(const struct cluster_view *s, struct buf *out)
@@ -236,6 +238,21 @@ void cluster_seeds_result_set(struct cluster *c, const struct gossip_addr *addr,
             if (gossip_addr_eq(&c->seeds.seed[i].addr[k], addr))
                 (void)snprintf(c->seeds.seed[i].result, sizeof c->seeds.seed[i].result, "%.190s",
                                what);
+}
+
+/* Gossip reports only one such member at a time. The result of the seed may then still be from before its start. */
+void cluster_seeds_mismatch_set(struct cluster *c, const struct gossip_addr *addr, const char *what)
+{
+    cluster_seeds_result_set(c, addr, what);
+    for (size_t i = 0; i < c->seeds.count; i++)
+        if (contains_addr(c->seeds.seed[i].addr, c->seeds.seed[i].addr_count, addr))
+            return;
+
+    struct net_address address;
+    char text[NET_ADDRESS_TEXT];
+    cluster_addr_to_net(addr, &address);
+    (void)net_address_format(&address, text);
+    (void)snprintf(c->seeds.mismatch, sizeof c->seeds.mismatch, "%s %.200s", text, what);
 }
 
 struct cluster_seed_name cluster_seed_name_of(const char *text, uint16_t default_port,

@@ -8,6 +8,7 @@
 #include "base/mem.h"
 #include "cluster/cluster_priv.h"
 #include "cluster/admin_state.h"
+#include "cluster/roster.h"
 
 #define LOST_REPORT_EVERY (1 * USEC_SEC)
 
@@ -156,6 +157,19 @@ static void handle_revoked_row(struct cluster_view *s, const struct cluster_row 
                  "bilrost-setup leave, then join again");
 }
 
+/* A node that was down while another one was forgotten may have links to it. */
+static void handle_forgotten_row(struct cluster_view *s, const struct cluster_row *row)
+{
+    struct uuid node;
+    if (row->space != CLUSTER_SPACE_SETTING || !cluster_forgotten_key_parse(row->key, &node))
+        return;
+    if (cluster_forgotten_is_apart(s, &node))
+        cluster_link_disconnect(s->link, &node);
+    if (s->index == 0 && uuid_eq(&node, &s->c->id.uuid))
+        log_line(s->c->log, LOG_LEVEL_ERROR, "cluster.node.forgotten",
+                 "the cluster has forgotten this node: it keeps its data, but serves no client");
+}
+
 /* Applies an update from loop 0 and calls the watchers. */
 static void update_apply(struct cluster_view *s, const struct shared_update *update)
 {
@@ -177,8 +191,10 @@ static void update_apply(struct cluster_view *s, const struct shared_update *upd
         };
         if (change->kind == CLUSTER_EV_DOWN)
             cluster_link_disconnect(s->link, &change->member->pub.uuid);
-        if (change->kind == CLUSTER_EV_ROW)
+        if (change->kind == CLUSTER_EV_ROW) {
             handle_revoked_row(s, &change->row->pub);
+            handle_forgotten_row(s, &change->row->pub);
+        }
         list_each_item (w, &s->watchers, struct cluster_watch, link)
             if (!w->is_new)
                 watch_call(w, &ev);
@@ -292,7 +308,7 @@ bool cluster_is_minority_of(const struct cluster_view *s, size_t count)
 {
     const struct cluster_member *m;
     size_t all = cluster_live_count(s);
-    for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++)
+    for (size_t i = 0; (m = cluster_roster_at(s, i)) != NULL; i++)
         all += m->state == CLUSTER_ST_DEAD &&
                cluster_admin_state_get(s, &m->uuid) != CLUSTER_ADMIN_REMOVE;
     return count < all && contact_is_minority(count, all - count);
@@ -379,6 +395,11 @@ void cluster_member_state_format(const struct cluster_view *s, const struct clus
         put_seconds(out, usec_until(now, m->suspect_until));
         return;
     case CLUSTER_ST_DEAD:
+        if (m->epoch == 0) { /* absent, see roster.h */
+            buf_put_str(out,
+                        STR("has been down for more than a day, or since all nodes were stopped"));
+            return;
+        }
         buf_put_str(out, STR("stopped answering, has been dead for "));
         put_seconds(out, usec_until(m->since, now));
         return;
@@ -503,9 +524,9 @@ bool cluster_view_relay_find(void *cluster_view, const struct uuid *peer, unsign
     return false;
 }
 
-bool cluster_view_is_peer_revoked(void *cluster_view, const struct uuid *peer)
+bool cluster_view_is_peer_refused(void *cluster_view, const struct uuid *peer)
 {
-    return cluster_is_revoked(cluster_view, peer);
+    return cluster_is_revoked(cluster_view, peer) || cluster_forgotten_is_apart(cluster_view, peer);
 }
 
 /* A link to the peer has failed: asks gossip to probe it next, at most once a second for each

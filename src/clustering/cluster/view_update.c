@@ -217,6 +217,7 @@ void cluster_view_update_publish(void *arg)
     c->view_update.change_count = 0;
     c->view_update.members_changed = c->view_update.rows_changed = false;
     cluster_view_broadcast(c, update);
+    cluster_roster_list_absent(c);
 }
 
 /* Round-trip times change with every probe, so they are published periodically. */
@@ -232,4 +233,5 @@ void cluster_view_update_refresh(void *arg, usec_t now)
     if (c->view_update.members_changed)
         net_loop_defer(c->loop0, &c->view_update.publish);
     net_timer_set(c->loop0, &c->view_update.refresh, now + REFRESH_EVERY);
+    cluster_roster_update(c);
 }

@@ -11,6 +11,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "cluster/cluster_priv.h"
+#include "cluster/forgotten.h"
 
 #define WIRES_IN_MAX 128
 #define WIRE_IDLE_MAX (15 * USEC_SEC)
@@ -58,6 +59,8 @@ static void reject_format(const struct cluster *c, const struct cluster_cipher_r
     if (r->why == CLUSTER_CIPHER_E_LABEL) {
         buf_printf(out, "rejected this node: its clusterConfig.env is \"%.*s\", here it is \"%s\"",
                    (int)(r->env.n > 63 ? 63 : r->env.n), r->env.p, c->env);
+    } else if (r->why == CLUSTER_CIPHER_E_FORGOTTEN) {
+        buf_put_str(out, STR("rejected this node: an operator has told the cluster to forget it"));
     } else if (r->why == CLUSTER_CIPHER_E_VERSION) {
         buf_printf(
             out,
@@ -82,6 +85,9 @@ static void on_reject(struct cluster *c, const struct gossip_addr *from, struct 
     struct buf what = {0};
     if (!cluster_cipher_reject_read(packet, &r))
         return;
+    if (r.why == CLUSTER_CIPHER_E_FORGOTTEN)
+        cluster_forgotten_notice_read(c, r.rest);
+
     addr_format(from, at);
     reject_format(c, &r, &what);
     cluster_seeds_result_set(c, from, (const char *)what.p);
@@ -141,6 +147,21 @@ void cluster_rejected_sender_format(const struct cluster_view *s, struct buf *ou
     buf_printf(out, "%s %s", at, c->wire.rejected.text);
 }
 
+/* Tells whether the packet comes from a node that must stay apart from this one, and finds that node.  A forgotten
+ * node usually has old keys, so this comes before the decryption. */
+static bool is_from_apart_node(struct cluster *c, const struct gossip_addr *from, struct str packet,
+                               struct uuid *out_sender)
+{
+    const struct cluster_view *s = &c->cluster_view[0];
+    if (!cluster_cipher_sender(c->cipher, packet, out_sender) ||
+        !cluster_forgotten_is_apart(s, out_sender))
+        return false;
+
+    if (cluster_is_forgotten(s, out_sender))
+        cluster_forgotten_sender_note(c, out_sender, from);
+    return true;
+}
+
 /* --- datagrams --- */
 
 /* Counts a packet of this source address.  Returns false when the source has exceeded its limit for
@@ -167,6 +188,11 @@ static void on_datagram(void *arg, const struct net_address *from, const uint8_t
         c->stats.flooded++;
         return;
     }
+
+    struct uuid sender;
+    if (is_from_apart_node(c, &addr, str_view(p, n), &sender))
+        return;
+
     int r = cluster_cipher_decrypt(c->cipher, str_view(p, n), &c->wire.plain);
     if (r == CLUSTER_CIPHER_E_REJECT) {
         on_reject(c, &addr, str_view(p, n));
@@ -229,11 +255,33 @@ static void put_frame(struct wire *w, struct str packet)
         b->p[at + i] = (uint8_t)(n >> (8 * (3 - i)));
 }
 
+/* forgotten: the node that gets a notice of that, or NULL. */
+static void put_reject(struct wire *w, int why, const struct uuid *forgotten)
+{
+    struct cluster *c = w->c;
+    c->wire.encrypted.n = 0;
+    cluster_cipher_reject(c->cipher, why, &c->wire.encrypted);
+    if (forgotten != NULL)
+        cluster_forgotten_notice_put(c, forgotten, &c->wire.encrypted);
+
+    struct buf *b = net_stream_out(w->s);
+    buf_put_u32(b, (uint32_t)c->wire.encrypted.n);
+    buf_put_str(b, buf_str(&c->wire.encrypted));
+}
+
 /* Decrypts one frame and passes it to gossip.  A frame that cannot be decrypted ends the wire.
  * Returns false when the wire was freed. */
 static bool on_frame(struct wire *w, struct str encrypted)
 {
     struct cluster *c = w->c;
+    struct uuid sender;
+    if (is_from_apart_node(c, &w->addr, encrypted, &sender)) {
+        if (cluster_is_forgotten(&c->cluster_view[0], &sender))
+            put_reject(w, CLUSTER_CIPHER_E_FORGOTTEN, &sender);
+        wire_fail(w, NULL);
+        return false;
+    }
+
     int r = cluster_cipher_decrypt(c->cipher, encrypted, &c->wire.plain);
     if (r == CLUSTER_CIPHER_E_REJECT) {
         on_reject(c, &w->addr, encrypted);
@@ -242,13 +290,8 @@ static bool on_frame(struct wire *w, struct str encrypted)
     }
     if (r != 0) {
         report_invalid_packet(c, r, &w->addr);
-        if (r != CLUSTER_CIPHER_E_JUNK && r != CLUSTER_CIPHER_E_REPLAYED) {
-            struct buf *b = net_stream_out(w->s);
-            c->wire.encrypted.n = 0;
-            cluster_cipher_reject(c->cipher, r, &c->wire.encrypted);
-            buf_put_u32(b, (uint32_t)c->wire.encrypted.n);
-            buf_put_str(b, buf_str(&c->wire.encrypted));
-        }
+        if (r != CLUSTER_CIPHER_E_JUNK && r != CLUSTER_CIPHER_E_REPLAYED)
+            put_reject(w, r, /*forgotten=*/NULL);
         wire_fail(w, NULL); /* the reason was logged and sent to the peer */
         return false;
     }

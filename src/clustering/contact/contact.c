@@ -130,7 +130,8 @@ static usec_t on_check(struct contact *c, const struct contact_event *ev)
         c->cut_off.ended_at = has_contact ? now : 0;
     if (usec_until(c->checked_at, now) > CONTACT_GIVE_UP_USEC)
         missed_before = now;
-    c->has_given_up = !has_contact && (c->has_given_up || must_give_up(c, ev));
+    c->has_given_up =
+        ev->is_forgotten || (!has_contact && (c->has_given_up || must_give_up(c, ev)));
     if (has_contact && has_rejoined(c, ev))
         c->rejoined_at = c->skipped_at = now;
     if (has_contact && (c->was_silent || is_silent(c, now)))

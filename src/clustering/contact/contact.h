@@ -70,6 +70,7 @@ struct contact_event {
     uint64_t peer_live_count;
     bool has_clients, is_index_current, is_index_partial; /* the index: for CHECK and POLL */
     bool is_unresponsive;    /* this node is sick, and not only by its disk */
+    bool is_forgotten;       /* the cluster continues without this node, for good */
     bool has_majority;       /* this node has joined, and most members answer the directory */
     size_t live, dead;       /* members, with this node */
     usec_t changed_at;       /* the last change of a member; USEC_NEVER: one is not alive */

@@ -90,3 +90,8 @@ void crypto_aead_derive(const uint8_t key[CRYPTO_AEAD_KEY_LEN], struct str info,
     must(HMAC(EVP_sha256(), prk, sizeof prk, block, info.n + 1, out, &n) != NULL);
     must(n == CRYPTO_AEAD_KEY_LEN);
 }
+
+bool crypto_aead_are_equal(const void *a, const void *b, size_t n)
+{
+    return CRYPTO_memcmp(a, b, n) == 0;
+}

@@ -31,3 +31,6 @@ must_use int crypto_aead_decrypt(struct crypto_aead *a, uint64_t nonce, struct s
 /* Derives a key for the purpose that info names, with HKDF-SHA256 (RFC 5869) without salt. */
 void crypto_aead_derive(const uint8_t key[CRYPTO_AEAD_KEY_LEN], struct str info,
                         uint8_t out[CRYPTO_AEAD_KEY_LEN]);
+
+/* Compares two secrets in constant time. */
+bool crypto_aead_are_equal(const void *a, const void *b, size_t n);

@@ -26,6 +26,7 @@
 #include "ctl/convert/mosquitto.h"
 #include "ctl/core/passwd.h"
 #include "ctl/commands/rebalance.h"
+#include "ctl/commands/recover.h"
 #include "ctl/commands/request.h"
 #include "ctl/commands/retry.h"
 #include "ctl/show/trace.h"
@@ -100,6 +101,8 @@ static int run_special_command(const struct options *o, const struct ctl_command
         return ctl_may_stop(&o->request, argc > 0 ? argv[0] : NULL, /*is_any=*/c->sub[0] != 0);
     if (strcmp(c->name, "format") == 0)
         return ctl_format_hold(&o->request);
+    if (strcmp(c->name, "cluster") == 0)
+        return ctl_recover(&o->request, c);
     if (strcmp(c->name, "backup") == 0)
         return ctl_backup(&o->request, argv[0], argc > 1 ? argv[1] : NULL);
     if (strcmp(c->sub, "preview") == 0)

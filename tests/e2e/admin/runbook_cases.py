@@ -136,7 +136,7 @@ def test_runbook_commands_work(w):
         n.run("kill", "3")
         retry(lambda: expect(subprocess.run([os.path.join(d.bin, "bilrostctl"), "ready"], capture_output=True,
                                             check=False).returncode != 0), 60)
-        retry(lambda: d.assert_dead(*d.names["GONE"].split()))  # a recovery that stops halfway cannot be repeated
+        retry(lambda: d.assert_dead(*d.names["GONE"].split()))
         run_section("A majority is lost for good")
         for i in ("2", "3"):
             n.run("wipe", i)

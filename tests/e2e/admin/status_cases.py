@@ -174,8 +174,8 @@ def test_removal_of_a_dead_node_ends_its_alarm(w):
 
 def test_status_reports_missing_fault_tolerance(w):
     nodes = w.cluster(2, prepare=with_api)
-    wait_for_status(w, nodes[0], r"^  warning: \d+ ranges have one voter, as there are too few nodes for more: each stops when its voter's node does\n"
-                    "    -> add a third node: three nodes tolerate the failure of one$", ": 2 of 2 nodes are ready$", code=0)
+    wait_for_status(w, nodes[0], r"^  warning: \d+ ranges have one voter, as there are too few nodes for more: each stops when its voter's node does, "
+                    "and the copy on the other node may lack the last acknowledged messages\n    -> add a third node", ": 2 of 2 nodes are ready$", code=0)
     other = json.loads(ctl(w, nodes[1], "--json", "cluster")[1])["local"]
     assert ctl(w, nodes[0], "cluster", "revoke", other)[:2] == (0, "OK\n")
     wait_for_status(w, nodes[0], "^  critical: node [^ ]+/%s runs, but its certificate was revoked\n"

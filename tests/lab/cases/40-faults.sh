@@ -13,7 +13,7 @@ check "h2 is ready without a command" soon 40 is_serving h2
 sleep 5
 check "h3: isolated from the network" "$HOSTS" cut h3
 check "h3 logs that it is isolated" soon 20 on h3 'systemctl show -p StatusText --value bilrostd | grep -E "isolated|no leader"'
-check "its status reports itself as isolated, and no other node" soon 20 on h3 'bilrostctl status >/tmp/said; grep "this node is isolated" /tmp/said && ! grep -e forget -e recover /tmp/said'
+check "its status reports itself as isolated, and no other node" soon 20 on h3 'bilrostctl status >/tmp/said; grep "this node is isolated" /tmp/said && ! grep forget /tmp/said'
 check "h3: network healed" "$HOSTS" heal h3
 check "h3 is ready again" soon 40 is_serving h3
 check "h1 and h2 do not reach each other" "$HOSTS" cut h1 h2

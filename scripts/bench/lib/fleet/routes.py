@@ -128,6 +128,7 @@ REQUESTS = [
     Request("DELETE /tenant?tenant_id=tenant-$i", scope=Scope.MANY),
 
     Request("GET /cluster"),
+    Request("GET /cluster/recovery"),
     Request("PUT /cluster/survive?failures=1"),
     Request("GET /format"),
     Request("PUT /format/hold"),

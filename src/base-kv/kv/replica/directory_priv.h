@@ -13,6 +13,9 @@ struct kv_announced {
 };
 
 /* range_directory.c */
+#define KV_RANGE_DIRECTORY_KEY_MAX (KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT)
+void kv_range_directory_key(const struct kv_home *h, struct range_id range,
+                            char out[KV_RANGE_DIRECTORY_KEY_MAX]);
 /* Tells the clients of all loops about the replica; fn as in
  * kv_client_update_route_on_all_loops. */
 void kv_range_directory_update_routes(struct kv_replica *r, bool is_gone,

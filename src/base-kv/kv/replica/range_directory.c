@@ -112,12 +112,12 @@ void kv_range_directory_describe(const struct kv_replica *r, struct range_descri
         kv_range_directory_members(r, out);
 }
 
-static void key_of(const struct kv_home *h, struct range_id range,
-                   char out[KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT])
+void kv_range_directory_key(const struct kv_home *h, struct range_id range,
+                            char out[KV_RANGE_DIRECTORY_KEY_MAX])
 {
     char id[RANGE_ID_TEXT];
     range_id_format(range, id);
-    snprintf(out, KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT, "%s/%s", h->store->name, id);
+    snprintf(out, KV_RANGE_DIRECTORY_KEY_MAX, "%s/%s", h->store->name, id);
 }
 
 /* Hash of the fields that other nodes act on. */
@@ -151,7 +151,7 @@ void kv_range_directory_put(struct kv_replica *r, bool is_forced)
         return;
     struct range_descriptor d;
     struct buf row = {0};
-    char key[KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT];
+    char key[KV_RANGE_DIRECTORY_KEY_MAX];
     kv_range_directory_describe(r, &d);
     /* Voters list the members too, for ranges without a leader. Learners do not, to keep rows
      * short. */
@@ -172,7 +172,7 @@ void kv_range_directory_put(struct kv_replica *r, bool is_forced)
         r->announced.applied = r->applied.index;
         r->announced.lag = lag;
         range_descriptor_encode(&d, &row);
-        key_of(r->home, r->range_id, key);
+        kv_range_directory_key(r->home, r->range_id, key);
         bool is_put = cluster_row_put(l->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key),
                                       buf_str(&row));
         r->reason = is_put ? NULL : "its descriptor is too large for the cluster's shared table";
@@ -184,10 +184,10 @@ void kv_range_directory_put(struct kv_replica *r, bool is_forced)
 
 void kv_range_directory_remove(struct kv_replica *r)
 {
-    char key[KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT];
+    char key[KV_RANGE_DIRECTORY_KEY_MAX];
     if (!r->loop->cluster_view)
         return;
-    key_of(r->home, r->range_id, key);
+    kv_range_directory_key(r->home, r->range_id, key);
     cluster_row_del(r->loop->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key));
 }
 
@@ -220,10 +220,10 @@ void kv_range_directory_update_routes(struct kv_replica *r, bool is_gone,
 bool kv_range_directory_of_node(const struct kv_home *h, struct range_id id,
                                 const struct uuid *node, struct range_descriptor *out)
 {
-    char key[KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT];
+    char key[KV_RANGE_DIRECTORY_KEY_MAX];
     if (!h->loop->cluster_view || !kv_node_is_live(h->loop, node))
         return false;
-    key_of(h, id, key);
+    kv_range_directory_key(h, id, key);
     const struct cluster_row *row =
         cluster_row_find(h->loop->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key), node);
     return row && range_descriptor_decode(row->value, out) == 0;

@@ -332,7 +332,7 @@ void broker_login_begin(struct broker_conn *c, const struct codec_mqtt_connect *
     if (broker_contact_get(c->loop)->has_given_up) { /* not each listener can close */
         ev.refused = (struct session_refused){.cause = SESSION_END_BY_SERVER,
                                               .reason = CODEC_MQTT_RC_SERVER_UNAVAILABLE,
-                                              .why = BROKER_CONTACT_CUT_OFF};
+                                              .why = broker_contact_why_given_up(c->loop)};
         broker_conn_step(c, &ev);
         return;
     }

@@ -24,6 +24,7 @@
 #include "broker/deliver/deliver_priv.h"
 #include "broker/peer/arrivals_priv.h"
 #include "cluster/cluster.h"
+#include "cluster/forgotten.h"
 #include "codec/cursor.h"
 
 #define WITNESSED_NODES_MIN 3u /* without a witness, publishers never stop waiting (reach.c) */
@@ -61,11 +62,22 @@ void broker_contact_disconnect(struct broker_loop *l, enum broker_missed who, us
                  "%" PRIu64 " clients disconnected: " MISSED, count);
 }
 
+static bool is_forgotten(const struct broker_loop *l)
+{
+    return cluster_is_forgotten(broker_peer_view(l), cluster_self(broker_peer_view(l)));
+}
+
+const char *broker_contact_why_given_up(const struct broker_loop *l)
+{
+    return is_forgotten(l) ? "the cluster has forgotten this node"
+                           : "this node has had no quorum for 30 seconds";
+}
+
 /* A device that waits for commands only pings. While this node answers, it never tries another one. */
 static void disconnect_all(struct broker_loop *l)
 {
     uint64_t count = 0;
-    struct session_event ev = kick_event(BROKER_CONTACT_CUT_OFF);
+    struct session_event ev = kick_event(broker_contact_why_given_up(l));
     list_each_item (c, &l->conns, struct broker_conn, link) {
         if (broker_conn_has_ended(c))
             continue;
@@ -73,7 +85,7 @@ static void disconnect_all(struct broker_loop *l)
         broker_conn_step(c, &ev);
     }
     log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.absent",
-             "%" PRIu64 " clients disconnected: " BROKER_CONTACT_CUT_OFF, count);
+             "%" PRIu64 " clients disconnected: %s", count, ev.kick.why);
 }
 
 /* The report takes the way of the messages behind it, so that each loop gets it before them. */
@@ -138,6 +150,7 @@ static void observe(struct broker_loop *l, struct contact_event *ev)
         ev->is_index_current = index == STORES_INDEX_CURRENT;
         ev->is_index_partial = index == STORES_INDEX_PARTIAL;
     }
+    ev->is_forgotten = ev->kind == CONTACT_EV_CHECK && is_forgotten(l);
     ev->has_clients = l->conn_count > 0;
     ev->is_unresponsive =
         cluster_member_has_flag(view, cluster_self(view), CLUSTER_FLAG_UNRESPONSIVE);

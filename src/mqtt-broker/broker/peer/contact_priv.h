@@ -50,4 +50,5 @@ void broker_contact_init(struct broker_loop *l);
 void broker_contact_start(struct broker_loop *l);
 void broker_contact_deinit(struct broker_loop *l);
 
-#define BROKER_CONTACT_CUT_OFF "this node has had no quorum for 30 seconds"
+/* Why a loop that has given up serves no client. */
+const char *broker_contact_why_given_up(const struct broker_loop *l);

@@ -54,6 +54,7 @@ static const struct shape {
     {"GET", "/tenants", OBJECT, "tenants"},
     {"GET", "/tenant", OBJECT, "tenantId settings"},
     {"GET", "/cluster", OBJECT, "nodes"},
+    {"GET", "/cluster/recovery", OBJECT, "settled complete forgotten lost ranges cluster"},
     {"GET", "/cluster/keyring", OBJECT, "keys"},
     {"GET", "/cluster/ca", BYTES, "application/x-pem-file"},
     {"GET", "/format", OBJECT, "dataFormat held"},

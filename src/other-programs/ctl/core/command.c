@@ -45,7 +45,7 @@ static const struct {
     {"--why", "TEXT", "the reason of a ban"},
     {"--every", "TIME", "backup: the next one follows after this time, or an alarm does"},
     {"--client", "", "queue show and purge: the name is that of a client"},
-    {"--dry-run", "", "import and queue retry: only tell, and change nothing"},
+    {"--dry-run", "", "import, queue retry and cluster recover: only tell, and change nothing"},
     {"--prune", "", "import: remove the definitions that the file lacks, of the kinds that it has"},
     {"--drop-messages", "", "import: also if that drops stored messages"},
     {"--json", "", "print the JSON answer unchanged; long lists have one line per page"},

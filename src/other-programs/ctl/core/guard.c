@@ -5,11 +5,18 @@
 
 #define KEY_DIGITS 64
 
+static bool is_cluster_recover(const struct ctl_command *c)
+{
+    return strcmp(c->name, "cluster") == 0 && strcmp(c->sub, "recover") == 0;
+}
+
 /* Returns the text of the confirmation that the command needs, or NULL.  Irreversible commands need
  * one, and commands that affect the answering node because no node was given: a variable in a
  * script may be unset. */
 static const char *confirmation_of(const struct ctl_command *c, int argc)
 {
+    if (is_cluster_recover(c)) /* it asks after it has shown its plan */
+        return NULL;
     if (strcmp(c->sub, "all") == 0 || strcmp(c->sub, "recover") == 0 ||
         strcmp(c->sub, "purge") == 0 || strcmp(c->name, "restore") == 0 ||
         strcmp(c->sub, "keep") == 0 || strcmp(c->sub, "salvage") == 0 ||
@@ -27,12 +34,11 @@ static const char *confirmation_of(const struct ctl_command *c, int argc)
     return NULL;
 }
 
-/* Asks for confirmation if necessary.  Returns false when the command must not run. */
-static bool confirm_command(const struct ctl_options *o, const struct ctl_command *c, int argc)
+bool ctl_guard_confirm(const struct ctl_options *o, const struct ctl_command *c,
+                       const char *warning)
 {
-    const char *warning = confirmation_of(c, argc);
     char line[16] = "";
-    if (!warning || o->is_confirmed)
+    if (o->is_confirmed)
         return true;
     if (!isatty(STDIN_FILENO)) {
         fprintf(stderr, "bilrostctl: %s%s%s%s needs --yes\n", c->name, c->sub[0] ? " " : "", c->sub,
@@ -50,7 +56,7 @@ static bool is_change(const struct ctl_command *c)
     return (strcmp(c->method, "GET") != 0 && strcmp(c->method, "NONE") != 0) ||
            strcmp(c->name, "restore") == 0 || strcmp(c->name, "rebalance") == 0 ||
            strcmp(c->sub, "retry") == 0 || strcmp(c->sub, "copy") == 0 ||
-           strcmp(c->sub, "hold") == 0 || strstr(c->sub, "generate");
+           strcmp(c->sub, "hold") == 0 || strstr(c->sub, "generate") || is_cluster_recover(c);
 }
 
 /* Rejects empty names of nodes, clients and users for commands that change something.  An empty
@@ -104,6 +110,8 @@ static void warn_about_ignored_tenant(const struct ctl_options *o, const struct 
 static bool check_options_apply(const struct ctl_options *o, const struct ctl_command *c)
 {
     bool is_import = strcmp(c->name, "import") == 0;
+    bool has_dry_run = is_import || is_cluster_recover(c) || strcmp(c->sub, "retry") == 0 ||
+                       strcmp(c->sub, "copy") == 0;
     const struct {
         bool is_ignored;
         const char *name, *why;
@@ -112,8 +120,7 @@ static bool check_options_apply(const struct ctl_options *o, const struct ctl_co
         {o->seconds[0] && is_change(c) && !strstr(c->params, "@S"), "--for", ""},
         {o->time_ms[0] && is_change(c) && !strstr(c->params, "@R"), "--to", ""},
         {o->is_client && !strstr(c->params, "@C"), "--client", ""},
-        {o->is_dry_run && strcmp(c->sub, "retry") != 0 && strcmp(c->sub, "copy") != 0 && !is_import,
-         "--dry-run", ""},
+        {o->is_dry_run && !has_dry_run, "--dry-run", ""},
         {o->is_pruning && !is_import, "--prune", ""},
         {o->may_drop_messages && !is_import, "--drop-messages", ""},
         {o->period_sec[0] && strcmp(c->name, "backup") != 0, "--every", ""},
@@ -150,5 +157,6 @@ bool ctl_guard_allows(const struct ctl_options *o, const struct ctl_command *c, 
         return false;
 
     warn_about_ignored_tenant(o, c);
-    return confirm_command(o, c, argc);
+    const char *warning = confirmation_of(c, argc);
+    return !warning || ctl_guard_confirm(o, c, warning);
 }

@@ -1,10 +1,12 @@
 /* DELETE /cluster: declares that a node never returns.  SPDX-License-Identifier: Apache-2.0
  *
- * Gossip forgets dead members when all nodes restart.  Only the ranges still name such a node. */
+ * A node that was lost under 0.3.0 is not in the roster after a restart of all nodes.  Only the ranges still name
+ * it. */
 #include "api/cluster/cluster_priv.h"
 #include "base/mem.h"
 #include "cluster/admin_state.h"
-#include "cluster/cluster.h"
+#include "cluster/forgotten.h"
+#include "cluster/roster.h"
 #include "kv/kv.h"
 
 struct replica_search {
@@ -13,15 +15,30 @@ struct replica_search {
     bool is_found;
 };
 
+/* A node of 0.3.0 would let it in again. */
+static void keep_out(struct api_request *req, const struct uuid *node)
+{
+    const struct api_conf *conf = &req->api->conf;
+    if (format_can(conf->data_format->in_use, FORMAT_CAN_FORGET_FOR_GOOD)) {
+        cluster_forgotten_put(conf->cluster_view, node);
+        cluster_replaced_put(conf->cluster_view, node, /*is_replaced=*/true);
+    }
+    api_reply_text(req, 200, "OK");
+}
+
+static void forget_absent(struct api_request *req, const struct uuid *node)
+{
+    cluster_admin_state_put(req->api->conf.cluster_view, node, CLUSTER_ADMIN_REMOVE);
+    keep_out(req, node);
+}
+
 static void search_end(struct replica_search *search)
 {
     struct api_request *req = search->request;
-    if (search->is_found && req->api) {
-        cluster_admin_state_put(req->api->conf.cluster_view, &search->node, CLUSTER_ADMIN_REMOVE);
-        api_reply_text(req, 200, "OK");
-    } else {
+    if (search->is_found && req->api)
+        forget_absent(req, &search->node);
+    else
         api_reply_text(req, 404, "no such member");
-    }
     mem_free(search);
 }
 
@@ -56,10 +73,12 @@ void api_cluster_forget(struct api_request *req)
         return;
 
     struct cluster_view *view = req->api->conf.cluster_view;
-    if (!cluster_member_find(view, &node))
+    if (!cluster_roster_find(view, &node))
         forget_if_it_has_replicas(req, &node);
+    else if (!cluster_member_find(view, &node))
+        forget_absent(req, &node);
     else if (cluster_member_forget(view, &node))
-        api_reply_text(req, 200, "OK");
+        keep_out(req, &node);
     else
         api_reply_text(req, 409, "this member is alive: stop it first, or use drain remove");
 }

@@ -454,7 +454,7 @@ void api_range_split(struct api_request *req)
     buf_deinit(&key);
 }
 
-/* Makes this node the only voter of a range that has lost its quorum. */
+/* Makes one node, by default this one, the only voter of a range that has lost its quorum. */
 void api_range_recover(struct api_request *req)
 {
     struct kv_command cmd;
@@ -470,6 +470,8 @@ void api_range_recover(struct api_request *req)
         return;
     cmd.kind = KV_CMD_RECOVER;
     cmd.node[0] = req->api->conf.node;
+    if (api_param(req, "node_id").n > 0 && !api_param_node(req, "node_id", &cmd.node[0]))
+        return;
     cmd.node_count = cmd.voter_count = 1;
     command_run(req, c, &cmd, command_done);
 }

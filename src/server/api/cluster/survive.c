@@ -5,7 +5,7 @@
 #include "api/cluster/cluster_priv.h"
 #include "api/cluster/survival_priv.h"
 #include "cluster/admin_state.h"
-#include "cluster/cluster.h"
+#include "cluster/roster.h"
 
 #define BALANCER "ReplicaCntBalancer"
 #define FAILURES_MAX 7 /* a range has at most 15 voters */
@@ -16,7 +16,7 @@ static void nodes_add(struct api_survival *s, const struct api *api)
     const struct cluster_member *m;
     if (!v)
         api_survival_node_add(s, &api->conf.node, STR(""), /*is_live=*/true);
-    for (size_t i = 0; v && (m = cluster_member_at(v, i)); i++) {
+    for (size_t i = 0; v && (m = cluster_roster_at(v, i)); i++) {
         bool is_live = m->state <= CLUSTER_ST_SUSPECT;
         if (is_live || (cluster_admin_state_get(v, &m->uuid) != CLUSTER_ADMIN_REMOVE &&
                         !cluster_is_lost(v, m)))

@@ -277,7 +277,7 @@ bool api_node_is_gone(const struct cluster_view *v, const struct cluster_member 
 void api_node_name(const struct cluster_view *v, const struct cluster_member *m,
                    char out[API_NODE_NAME]);
 
-/* Returns the members in the order of their names, then NULL.  v may be NULL.  The caller frees the
+/* Returns the nodes of the roster in the order of their names, then NULL.  v may be NULL.  The caller frees the
  * array. */
 const struct cluster_member **api_members_sorted(const struct cluster_view *v);
 

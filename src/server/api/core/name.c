@@ -10,7 +10,7 @@
 #include "base/hex.h"
 #include "base/mem.h"
 #include "cluster/admin_state.h"
-#include "cluster/cluster.h"
+#include "cluster/roster.h"
 #include "kv/kv.h"
 
 #define ID_PREFIX_MIN 4 /* prevents a short typo from matching a node by chance */
@@ -28,7 +28,7 @@ void api_node_name(const struct cluster_view *v, const struct cluster_member *m,
     const struct cluster_member *other;
     char id[UUID_TEXT];
     bool is_shared = false;
-    for (size_t i = 0; !is_shared && (other = cluster_member_at(v, i)); i++)
+    for (size_t i = 0; !is_shared && (other = cluster_roster_at(v, i)); i++)
         is_shared = other != m && strcmp(other->host_name, m->host_name) == 0 &&
                     (api_node_is_gone(v, m) || !api_node_is_gone(v, other));
     uuid_format(&m->uuid, id);
@@ -51,11 +51,11 @@ static int member_compare(const void *a, const void *b)
 const struct cluster_member **api_members_sorted(const struct cluster_view *v)
 {
     size_t count = 0;
-    while (v && cluster_member_at(v, count))
+    while (v && cluster_roster_at(v, count))
         count++;
     const struct cluster_member **all = mem_new((count + 1) * sizeof(struct cluster_member *));
     for (size_t i = 0; i < count; i++)
-        all[i] = cluster_member_at(v, i);
+        all[i] = cluster_roster_at(v, i);
     qsort(all, count, sizeof(struct cluster_member *), member_compare);
     return all;
 }
@@ -67,7 +67,7 @@ bool api_node_parse(const struct api *api, struct str text, struct uuid *out)
     unsigned count = 0;
     if (uuid_parse(text, out))
         return true;
-    for (size_t i = 0; v && (m = cluster_member_at(v, i)); i++) {
+    for (size_t i = 0; v && (m = cluster_roster_at(v, i)); i++) {
         char id[UUID_TEXT], name[API_NODE_NAME];
         uuid_format(&m->uuid, id);
         api_node_name(v, m, name);

@@ -3,7 +3,8 @@
 #include "api/health/status_priv.h"
 #include "base/mem.h"
 #include "cluster/admin_state.h"
-#include "cluster/cluster.h"
+#include "cluster/forgotten.h"
+#include "cluster/roster.h"
 #include "net/loop.h"
 
 #define RESTART_USEC_MAX (300 * USEC_SEC) /* a host that restarts is back by then */
@@ -84,7 +85,7 @@ static void isolated_alarm(struct api_status *s)
     const struct cluster_view *v = api_status_view(s);
     const struct cluster_member *m;
     struct alarm_values values = {.total = cluster_live_count(v) - 1};
-    for (size_t i = 0; (m = cluster_member_at(v, i)) != NULL; i++)
+    for (size_t i = 0; (m = cluster_roster_at(v, i)) != NULL; i++)
         values.total += m->state == CLUSTER_ST_DEAD;
     if (s->answer_count > 0)
         values.count = s->answer_count - 1;
@@ -105,10 +106,29 @@ static void rejected_node_alarm(struct api_status *s)
     buf_deinit(&why);
 }
 
+static void forgotten_node_alarm(struct api_status *s)
+{
+    struct uuid node;
+    struct buf address = {0};
+    if (cluster_forgotten_sender(api_status_view(s), &node, &address)) {
+        char id[UUID_TEXT];
+        uuid_format(&node, id);
+        (void)alarm_raise(&s->alarms, ALARM_FORGOTTEN_NODE_RUNS,
+                          &(struct alarm_values){.node = str_of(id), .name = buf_str(&address)});
+    }
+    buf_deinit(&address);
+}
+
+bool api_status_is_forgotten(const struct api_status *s)
+{
+    const struct cluster_view *v = api_status_view(s);
+    return v && cluster_is_forgotten(v, cluster_self(v));
+}
+
 void api_member_alarms(struct api_status *s)
 {
     const struct cluster_view *v = api_status_view(s);
-    if (!v)
+    if (!v || api_status_is_forgotten(s))
         return;
 
     /* A node that is cut off probes slowly. It takes the second member for dead up to 15 s after
@@ -122,4 +142,5 @@ void api_member_alarms(struct api_status *s)
             member_alarm(s, all[i]);
     mem_free(all);
     rejected_node_alarm(s);
+    forgotten_node_alarm(s);
 }

@@ -117,7 +117,7 @@ static void nodes_done(void *arg)
 static void range_alarms(struct api_status *s)
 {
     const struct cluster_view *v = api_status_view(s);
-    if (!api_status_is_isolated(s) && (!v || cluster_is_joined(v)))
+    if (!api_status_is_isolated(s) && !api_status_is_forgotten(s) && (!v || cluster_is_joined(v)))
         api_range_alarms_raise(&s->range_alarms, &s->alarms);
 }
 
@@ -125,7 +125,7 @@ static void address_alarms(struct api_status *s)
 {
     const struct cluster_view *v = api_status_view(s);
     struct buf text = {0};
-    if (!v || api_status_is_isolated(s))
+    if (!v || api_status_is_isolated(s) || api_status_is_forgotten(s))
         return;
 
     api_put_list(&text, NULL, &s->nodes);
@@ -139,7 +139,7 @@ static void address_alarms(struct api_status *s)
 static void single_voter_alarm(struct api_status *s)
 {
     const struct cluster_view *v = api_status_view(s);
-    if (s->single_voter == 0 || !v)
+    if (s->single_voter == 0 || !v || api_status_is_forgotten(s))
         return;
 
     if (cluster_live_count(v) >= 2)

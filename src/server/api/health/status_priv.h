@@ -79,6 +79,8 @@ void api_node_alarms_end(struct api_status *s);
 /* True if this node is probably cut off from the cluster.  The other nodes are then likely to be
  * healthy, so alarms about them would mislead. */
 bool api_status_is_isolated(const struct api_status *s);
+/* The nodes that a forgotten one misses are healthy too. */
+bool api_status_is_forgotten(const struct api_status *s);
 void api_silent_node_alarm(struct api_status *s, const struct uuid *node);
 /* Call it when all nodes have answered or timed out. */
 void api_member_alarms(struct api_status *s);

@@ -8,6 +8,7 @@
 #include "base/mem.h"
 #include "base/quantity.h"
 #include "broker/broker.h"
+#include "cluster/forgotten.h"
 #include "codec/json.h"
 #include "codec/mqtt.h"
 #include "codec/props_json.h"
@@ -131,6 +132,12 @@ static void set_reserved_properties(const struct api_request *req, const struct 
 static struct broker_tenant *parse_message(struct api_request *req, bool is_retain,
                                            struct buf *props, struct codec_msg *out)
 {
+    const struct api_conf *conf = &req->api->conf;
+    if (conf->cluster_view && cluster_is_forgotten(conf->cluster_view, &conf->node)) {
+        api_reply_text(req, 503, "the cluster has forgotten this node: ask another one");
+        return NULL;
+    }
+
     struct str qos = api_param(req, "qos");
     uint64_t seconds;
     if (!api_param_number(req, "expiry_seconds", 1, UINT32_MAX, 0, &seconds) ||

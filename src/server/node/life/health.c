@@ -7,6 +7,7 @@
  *    alive. */
 
 #include "cluster/cluster.h"
+#include "cluster/forgotten.h"
 #include "cluster/time.h"
 #include "kv/bootstrap.h"
 #include "net/clock.h"
@@ -39,6 +40,12 @@ static void raise_obstacles(const struct node *n, struct alarm_list *out)
 {
     if (n->is_draining)
         (void)alarm_raise(out, ALARM_NODE_STOPPING, NULL);
+
+    /* The remedies of the other reasons would mislead. */
+    if (n->cluster_view && cluster_is_forgotten(n->cluster_view[0], &n->uuid)) {
+        (void)alarm_raise(out, ALARM_NODE_FORGOTTEN, NULL);
+        return;
+    }
 
     if (n->kv && kv_bootstrap_is_blocked(n->kv))
         (void)alarm_raise(out, ALARM_STORES_NOT_FOUNDED, NULL);
