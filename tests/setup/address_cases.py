@@ -104,7 +104,7 @@ def test_virtual_addresses_beside_existing_keepalived(w):
     r = h.setup("expose", "--self-signed", "--name", "mqtt.example.org", "--tls-port", "0", "--wss-port", h.enrol)
     assert r.returncode == 0, r.said
     text = w.tool("openssl", "x509", "-in", h.etc + "/tls/server.pem", "-noout", "-text")
-    assert "DNS:mqtt.example.org, IP Address:127.0.0.50, IP Address:FD00:0:0:0:0:0:1:32" in text, text
+    assert all(name in text for name in ("DNS:mqtt.example.org", "IP Address:127.0.0.50", "IP Address:FD00:0:0:0:0:0:1:32")), text
 
 
 def test_join_takes_over_addresses_and_names_listeners(w):

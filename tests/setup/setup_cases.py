@@ -86,9 +86,9 @@ def test_forgotten_node_is_excluded(w):
     r = h[0].setup("forget", lost)
     assert r.returncode == 0 and "is no longer a member" in r.said, r.said
     assert h[0].read("cluster/gossip.keys") != old and lost not in h[0].read("conf.d/50-cluster.conf")
-    # started again with its old certificate and key, it reaches no member
+    # started again with its old certificate and key, it learns that it is out
     h[1].start()
-    until(lambda: "rejected this node: it has the key numbers" in open(h[1].root + "/log").read(), "the log does not name the old key")
+    until(lambda: "the cluster has forgotten this node" in open(h[1].root + "/log").read(), "it does not learn that it is forgotten")
     assert state() in ("left", None), h[0].members()
     new, line = w.host("n3"), h[0].setup("token").stdout.split()[2]
     r = new.join(line)
