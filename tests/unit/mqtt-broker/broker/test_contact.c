@@ -93,7 +93,9 @@ START_TEST(clean_session_ends_only_if_another_process_has_ended)
     FIXTURE_UNTIL(clients_conn[id]->client.subs && clients_conn[id]->subscribing == 0);
     static struct cluster_link link;
     static struct cluster cluster;
-    struct cluster_view view = {.c = &cluster, .link = &link}, *views[] = {&view, &view};
+    struct shared_list no_rows = {.is_rows = true};
+    struct cluster_view view = {.c = &cluster, .link = &link, .rows = &no_rows},
+                        *views[] = {&view, &view};
     struct gossip_member g = {.uuid = {{2}}, .state = other_process[_i].before, .since = 1};
     fixture_broker->conf.cluster_view = views;
     broker_contact_start(l);
