@@ -52,7 +52,7 @@ START_TEST(late_route_stays_only_with_its_subscription)
     ck_assert_int_eq(codec_topic_filter_parse(STR("kept"), NULL, &kept.filter), 0);
     CALL_AND_WAIT(a, stores_sub(client[1], &s, &kept, answer_done, &a));
 
-    /* Only the late addition is to make the route. */
+    /* Replace the route of this subscription by an old one, which a wrong check would remove. */
     struct dist_route kept_route = route_of(&s, STR("kept")),
                       ended_route = route_of(&s, STR("ended"));
     kept_route.incarnation = UINT64_MAX;
