@@ -502,7 +502,7 @@ static bool handle_qos2_duplicate(struct session *s, const struct codec_mqtt_pub
         return true; /* its PUBREC follows */
     case QOS2_WAIT_PUBREL:
         /* Some firmware gives all its readings one packet identifier, and never sends a PUBREL. */
-        if (!p->is_dup && *slot >> 32 != content_hash_of(p))
+        if (*slot >> 32 != content_hash_of(p))
             return false;
         codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBREC, p->packet_id);
         return true;

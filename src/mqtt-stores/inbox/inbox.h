@@ -352,10 +352,9 @@ struct inbox_packet {
     uint16_t id;
     /* Kept for a repetition of the PUBLISH: its place in the retain store. Not 0 needs format 7. */
     uint64_t claim, counter;
-    /* A hash of topic and payload. With another one and without DUP, a known identifier begins a new exchange.
+    /* A hash of topic and payload. With another one, a known identifier begins a new exchange.
      * Not 0 needs format 7. */
     uint32_t content;
-    bool is_dup;
 };
 void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
                            const struct inbox_packet *packet);

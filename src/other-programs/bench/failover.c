@@ -33,14 +33,18 @@ void bench_failover_init(struct bench_load *l)
         }
         if (l->conf->qos > 0)
             l->publisher[i].publish_state = mem_new(BENCH_PACKET_IDS);
+        if (l->conf->qos == 2)
+            l->pair[i].sent_at = mem_new(BENCH_PACKET_IDS * sizeof *l->pair[i].sent_at);
     }
 }
 
 void bench_failover_deinit(struct bench_load *l)
 {
-    for (uint32_t i = 0; l->pair != NULL && i < l->conf->publishers; i++)
+    for (uint32_t i = 0; l->pair != NULL && i < l->conf->publishers; i++) {
         for (unsigned k = 0; k < 2; k++)
             net_timer_del(l->loop, &l->pair[i].retry[k].timer);
+        mem_free(l->pair[i].sent_at);
+    }
     l->pair = mem_free(l->pair);
 }
 

@@ -142,11 +142,23 @@ static bool may_publish(const struct bench_load *l, const struct bench_client *p
            p->seq < p->delivered / fanout_of(l) + c->window;
 }
 
+static usec_t choose_send_time(struct bench_load *l, const struct bench_client *p, uint64_t seq,
+                               bool is_dup)
+{
+    usec_t *sent_at = l->pair ? l->pair[p->index].sent_at : NULL;
+    if (!sent_at)
+        return net_loop_now(l->loop);
+
+    if (!is_dup)
+        sent_at[bench_client_packet_id(seq)] = net_loop_now(l->loop);
+    return sent_at[bench_client_packet_id(seq)];
+}
+
 /* Sends message `seq` of publisher p.  retain uses one topic per message.  offline writes to the
  * subscribers of p in turn, and numbers the messages per subscriber. */
 void bench_load_send(struct bench_load *l, struct bench_client *p, uint64_t seq, bool is_dup)
 {
-    struct bench_payload head = {net_loop_now(l->loop), l->run, p->index, seq};
+    struct bench_payload head = {choose_send_time(l, p, seq, is_dup), l->run, p->index, seq};
     char topic[256];
     uint64_t target = p->index;
     if (l->conf->scenario == BENCH_RETAIN) {

@@ -36,6 +36,9 @@ struct bench_result {
 /* failover: a publisher and its subscriber */
 struct bench_pair {
     usec_t outage_began; /* time of the first lost connection in this outage; 0: no outage */
+    /* QoS 2: when each message was first sent, by packet id. With another time in its payload, a repetition
+     * would be a new message. */
+    usec_t *sent_at;
     struct bench_retry {
         struct net_timer timer;
         struct bench_client *client;

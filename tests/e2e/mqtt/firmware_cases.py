@@ -173,6 +173,17 @@ def test_readings_with_one_packet_identifier_all_arrive(w):
             assert read_to_end(n, backend, "up") == numbers(20)
 
 
+def test_reading_whose_first_attempt_was_lost_is_no_repetition(w):
+    """The meter restarts in an exchange, and counts from 1 again. Only its second attempt reaches the broker."""
+    n = node_with_format_7(w)
+    backend = subscribed(n, "up", 2, "backend", **PERSISTENT)
+    for flags, reading in (0x4, "before"), (0xC, "after"), (0xC, "after"):
+        device = connected(n, "meter", **PERSISTENT)
+        device.send(PUBLISH, flags, text("up") + FIRST_ID + props(()) + reading.encode())
+        assert device.recv().kind == PUBREC
+    assert read_to_end(n, backend, "up") == ["before", "after"]
+
+
 def test_mqtt_3_1_is_judged_by_its_own_standard(w):
     n = queue_node(w)
     reader, old = subscribed(n, "up", 0), Client(n.port, 3)

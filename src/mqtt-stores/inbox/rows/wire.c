@@ -329,7 +329,6 @@ void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
     inbox_put_u64(out, INBOX_TAG(packet_command, claim), packet->claim);
     inbox_put_u64(out, INBOX_TAG(packet_command, counter), packet->counter);
     inbox_put_u64(out, INBOX_TAG(packet_command, content), packet->content);
-    inbox_put_u64(out, INBOX_TAG(packet_command, is_dup), packet->is_dup);
 }
 
 void inbox_exchanges_add(struct buf *list, uint16_t packet_id, uint64_t exchange)

@@ -55,13 +55,12 @@ void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session 
     range_out_put(st->out, inbound_key(st, s, inbound->packet_id), buf_str(v));
 }
 
-/* A device loses its power before a PUBREL. After its restart, it counts its packets from 1 again. But
- * another one builds the payload of a repetition anew, with the present time [MQTT-4.3.3-10]. */
+/* A device loses its power before a PUBREL. After its restart, it counts its packets from 1 again. DUP
+ * proves nothing: the first attempt of the new message may have been lost with a connection. */
 static bool is_other_message(const struct inbox_inbound *inbound,
                              const struct inbox_packet_command *f)
 {
-    return !f->is_dup && inbound->content != 0 && f->content != 0 &&
-           inbound->content != (uint32_t)f->content;
+    return inbound->content != 0 && f->content != 0 && inbound->content != (uint32_t)f->content;
 }
 
 /* Registers an inbound QoS 2 PUBLISH. A repeated packet identifier gets the same exchange number

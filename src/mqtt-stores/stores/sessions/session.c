@@ -320,7 +320,6 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
         stored.claim = packet->writer.claim;
         stored.counter = packet->writer.counter;
         stored.content = packet->content;
-        stored.is_dup = packet->is_dup;
     }
     inbox_command_receive(&request->op.bytes, &ref, &stored);
     stores_op_send(&request->op);
