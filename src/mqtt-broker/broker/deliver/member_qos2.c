@@ -52,7 +52,9 @@ static void store_done(void *arg, const struct stores_inserted *r)
         record_loss(m, stores_group_holder(job->lease.holder, &holder, &sub_id)
                            ? holder.client
                            : session_client_id(m->conn->session));
-    if (r->stored && job->lease.holder.n == 0)
+
+    /* An insert that is repeated after a failover finds its own first copy, which the client still lacks. */
+    if ((r->stored || r->duplicate) && job->lease.holder.n == 0)
         broker_job_release_message(job); /* broker_member_finish_stored continues */
     else
         broker_job_finish(job, MEMBER_DONE);
