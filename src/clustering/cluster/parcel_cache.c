@@ -279,9 +279,12 @@ static void put_literal(struct packing *k)
     k->literal_count = 0;
 }
 
-static void pack(struct packing *k, struct str bytes)
+/* Looks for the parcels from `first` on. One that is not in these bytes is in no part of them either, so a
+ * batch with the pictures of many cameras is searched once for each parcel. */
+static void pack(struct packing *k, struct str bytes, const struct list *first)
 {
-    list_each_item (s, &k->l->parcels.cache, const struct cached_parcel, link) {
+    for (const struct list *it = first; it != &k->l->parcels.cache; it = it->next) {
+        const struct cached_parcel *s = container_of(it, const struct cached_parcel, link);
         const struct stored_parcel *p = s->parcel;
         bool is_usable =
             !s->is_released && net_loop_now(k->l->conf.loop) + RELEASED_USEC < s->until;
@@ -290,10 +293,10 @@ static void pack(struct packing *k, struct str bytes)
             continue;
 
         size_t before = (size_t)(at - bytes.p);
-        pack(k, str_view(bytes.p, before));
+        pack(k, str_view(bytes.p, before), it->next);
         put_literal(k);
         buf_put_u64(k->out, p->id);
-        pack(k, str_view(at + p->size, bytes.n - before - p->size));
+        pack(k, str_view(at + p->size, bytes.n - before - p->size), it);
         return;
     }
     k->literal[k->literal_count++] = bytes;
@@ -304,8 +307,8 @@ bool cluster_cache_pack(const struct cluster_link *l, const struct uuid *node, s
 {
     struct packing k = {.l = l, .node = node, .out = out};
     size_t start = out->n;
-    pack(&k, payload);
-    pack(&k, tail);
+    pack(&k, payload, l->parcels.cache.next);
+    pack(&k, tail, l->parcels.cache.next);
     if (out->n == start)
         return false;
     put_literal(&k);
