@@ -40,11 +40,18 @@ static bool is_subscribing(const struct session *s)
     return s->in != NULL && s->in->sub_pending_count > 0;
 }
 
+/* The ignored PUBREL is given up only if the client has shown that it hears us. A lock that just listens would
+ * get it before its first ping, and reconnect for ever. */
+static bool awaits_first_packet(const struct session *s)
+{
+    return s->flow->holds_ignored_pubrel && !s->has_spoken && s->keep_alive_sec > 0;
+}
+
 usec_t session_opening_deadline(const struct session *s)
 {
     if (!s->is_opening || is_subscribing(s) || s->flow == NULL || s->flow->subscribe_deadline == 0)
         return USEC_NEVER;
-    return s->flow->subscribe_deadline;
+    return awaits_first_packet(s) ? USEC_NEVER : s->flow->subscribe_deadline;
 }
 
 bool session_awaits_suback(const struct session *s)
@@ -57,7 +64,7 @@ void session_opening_count(struct session *s)
     s->opening_left--;
 
     /* A new session that the admin API has subscribed may never send a SUBSCRIBE. */
-    if (!is_subscribing(s) && session_opening_deadline(s) == USEC_NEVER)
+    if (!is_subscribing(s) && (s->flow == NULL || s->flow->subscribe_deadline == 0))
         s->is_opening = false;
 }
 

@@ -110,15 +110,16 @@ def ignore_pubrel(n, times):
         device.drop()
         wait_detached(n.api, "lock")
         if left:
-            device = connected(n, "lock", **PERSISTENT)
+            device = connected(n, "lock", keepalive=0, **PERSISTENT)
 
 
 def test_pubrel_that_keeps_ending_the_connection_is_given_up(w):
     n = node_with_format_7(w)
     ignore_pubrel(n, 2)
     device = connected(n, "lock", **PERSISTENT)
+    time.sleep(1.5)  # beyond the time in which a client may subscribe
     device.send(PINGREQ, 0, b"")
-    assert {device.recv().kind, device.recv().kind} == {PINGRESP, PUBREL}
+    assert (device.recv().kind, device.recv().kind) == (PINGRESP, PUBREL)
     device.drop()
     wait_detached(n.api, "lock")
 
@@ -132,7 +133,7 @@ def test_pubrel_outlasts_connections_on_which_nothing_arrives(w):
     """A proxy takes our packets, but the radio behind it loses them. The device gives up again and again."""
     n = node_with_format_7(w)
     ignore_pubrel(n, 5)
-    assert connected(n, "lock", **PERSISTENT).recv().kind == PUBREL
+    assert connected(n, "lock", keepalive=0, **PERSISTENT).recv().kind == PUBREL
     assert not alarms_of(n)
 
 
@@ -142,7 +143,7 @@ def test_pubrel_outlasts_a_visit_that_ends_before_it(w):
     device = connected(n, "lock", **PERSISTENT)
     device.raw(b"\xc0\0\xe0\0")  # PINGREQ and DISCONNECT
     wait_detached(n.api, "lock")
-    assert connected(n, "lock", **PERSISTENT).recv().kind == PUBREL
+    assert connected(n, "lock", keepalive=0, **PERSISTENT).recv().kind == PUBREL
 
 
 def test_pubrel_outlasts_connections_that_the_client_has_not_ended(w):
@@ -155,7 +156,7 @@ def test_pubrel_outlasts_connections_that_the_client_has_not_ended(w):
 
     for _ in range(8):
         assert connections[-1].recv().kind == PUBREL
-        connections.append(connected(n, "lock", **PERSISTENT))
+        connections.append(connected(n, "lock", keepalive=0, **PERSISTENT))
 
 
 def test_readings_with_one_packet_identifier_all_arrive(w):
