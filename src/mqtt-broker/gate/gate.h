@@ -11,7 +11,7 @@
 
 /* Beyond it, only light flows pass. */
 #define GATE_UNFINISHED_MAX capacity("work behind a gate", 8 << 20, 4096)
-#define GATE_TURN_COST (32u << 10)
+#define GATE_TURN_COST (GATE_UNFINISHED_MAX / 256) /* 32 KiB */
 #define GATE_LIGHT_COST (16u << 10)
 #define GATE_LIGHT_COST_PER_SEC (32u << 10)
 

@@ -17,6 +17,8 @@ extern struct play {
     const char *prefix;
 
     usec_t busy_at; /* of the last connect, publish or acknowledgement, or the end of a stall */
+    usec_t
+        advanced_at; /* when a client last began a task, of which the scenario has a limited number */
     uint32_t connection_count, message_count;
 } play;
 

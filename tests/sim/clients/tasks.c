@@ -213,6 +213,8 @@ void tasks_run(struct sim_client *c)
     list_each_item (t, &c->tasks, struct task, link) {
         if (!task_run(c, t))
             return;
+        if (!t->is_opening)
+            play.advanced_at = sys_now();
         task_free(c, t);
     }
 }

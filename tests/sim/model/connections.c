@@ -192,6 +192,26 @@ static void check_end(struct model *m, const struct connection *c)
                  c->connect->connection, c->client->name, c->code);
 }
 
+/* GUARANTEES, "Overload": publishers wait "while the stores make progress". No answer shows that for messages of
+ * QoS 0, but their deliveries do. Returns until when the nodes have steadily worked off those from before the wait. */
+static usec_t steady_until(const struct model *m, struct span wait)
+{
+    usec_t at = wait.from;
+    for (usec_t before = 0; before != at;) {
+        before = at;
+        array_each (msg, m->messages) {
+            if (msg->line->qos > 0 || msg->line->at >= wait.from)
+                continue;
+            array_each (d, msg->deliveries) {
+                struct span soon = {at, usec_min(at + MODEL_PROMPT_USEC, wait.until)};
+                if (!d->may_be_copy && span_has(soon, d->line->at))
+                    at = d->line->at;
+            }
+        }
+    }
+    return at;
+}
+
 /* GUARANTEES, "Overload": a packet waits for those before it in its connection. So its time counts from
  * the last of their answers. */
 static void check_wait(struct model *m, const struct connection *c, const struct history_line *sent,
@@ -203,6 +223,8 @@ static void check_wait(struct model *m, const struct connection *c, const struct
         wait.from = last_progress(m, c, sent, wait);
     if (wait.until - wait.from > ANSWER_USEC_MAX && is_busy(m, sent, sent->at))
         wait.from = usec_max(wait.from, usec_min(cleared_at(m, sent->at - 1), wait.until));
+    if (wait.until - wait.from > ANSWER_USEC_MAX)
+        wait.from = steady_until(m, wait);
 
     char kind[CHECK_KIND_MAX];
     usec_t usec = wait.until - wait.from;

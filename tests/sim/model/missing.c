@@ -242,9 +242,13 @@ static void check_counted(struct model *m, const struct client *client, const st
 
 static bool may_have_ended(const struct model *m, const struct client *client, struct span when)
 {
-    for (const struct connection *c = client->first; c; c = c->next)
-        if (!is_persistent(c) && spans_meet(end_at_broker(m, c), when))
+    for (const struct connection *c = client->first; c; c = c->next) {
+        struct span end = end_at_broker(m, c);
+        if (has_open_requests(c))
+            end.until = usec_add(end.until, MODEL_LAST_PACKETS_USEC);
+        if (!is_persistent(c) && spans_meet(end, when))
             return true;
+    }
     return false;
 }
 

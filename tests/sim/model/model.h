@@ -296,8 +296,9 @@ static inline bool has_rival_before(const struct connection *c)
 #define MODEL_THROTTLE_USEC_MAX (5 * USEC_SEC)
 bool may_be_throttled(const struct connection *c);
 
-/* LIMITS, "Links that fail": the next connection "waits for up to 5 seconds while the node reads the last
- * packets of an earlier one". Tells whether c has left so many without an answer. */
+/* LIMITS, "How long a publish waits": a CONNECT "waits for up to 5 seconds while the node reads the last
+ * packets of the previous connection". Tells whether c has left so many without an answer. */
+#define MODEL_LAST_PACKETS_USEC (5 * USEC_SEC)
 bool may_be_cut_short(const struct connection *c);
 
 /* How many of these requests, which are in the order of time, were sent by then. */

@@ -47,8 +47,8 @@ static bool must_precede(const struct model *m, const struct message *early,
         early->connection->rival_until > late->connection->connect->at)
         return false;
 
-    /* LIMITS, "Links that fail": a node that loses packets "can let a client in before its previous connection
-     * has ended". */
+    /* GUARANTEES, "The rule": a publisher reconnects while a node "has a sick network". That node need not be its
+     * own. */
     bool is_open = early->answered_at > late->connection->connect->at;
     if (early->connection != late->connection && is_open &&
         has_faulty_network(m, (struct span){early->line->at, late->line->at}))

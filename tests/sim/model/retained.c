@@ -250,6 +250,11 @@ static void check_picture(struct model *m, const struct state *s, const struct c
         is_duplicate_behind_stored(s, last))
         return;
 
+    /* MQTT-3.3.1-11: the client has declined the stored message, and one from before its SUBSCRIBE was still queued. */
+    if (sub->line->handling != 0 && s->stored && s->stored->effect.from <= sub->certain.from &&
+        last->message && last->message->effect.from <= sub->certain.from)
+        return;
+
     const char *kind = "wrong picture";
     if (may_be_lost_push(m, s, c, sub))
         kind = LOST_PUSH;

@@ -7,7 +7,6 @@
 
 /* With tiny tables, each of these packets takes several syncs. */
 #define LONG_BACKLOG_COUNT 50
-#define LAST_PACKETS_USEC (5 * USEC_SEC)
 
 #define RIVAL_USEC (500 * USEC_MSEC)
 
@@ -50,7 +49,7 @@ usec_t turn_at(const struct connection *c, usec_t sent_at)
     usec_t at = count > 0 ? c->requests.at[count - 1]->all_answered_at : c->accepted_at;
     bool is_last = at == USEC_NEVER || sent_at + MODEL_PROMPT_USEC > c->ended_at;
     if (is_last && c->session && may_be_cut_short(c))
-        at = usec_add(usec_max(c->ended_at, c->next->connect->at), LAST_PACKETS_USEC);
+        at = usec_add(usec_max(c->ended_at, c->next->connect->at), MODEL_LAST_PACKETS_USEC);
     else if (at == USEC_NEVER)
         at =
             usec_add(c->ended_at, !c->session && may_be_throttled(c) ? MODEL_THROTTLE_USEC_MAX : 0);
