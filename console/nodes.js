@@ -16,8 +16,9 @@ export function nodeState(member, facts)
         return badge('bad', 'sick');
     if (member?.draining)
         return badge('warn', 'drained');
-    return (facts?.ready ?? member?.ready) ? badge('good', 'ready')
-                                           : badge('warn', 'not ready', facts?.reasons?.join('\n'));
+    if (!(facts?.ready ?? member?.ready))
+        return badge('warn', 'not ready', facts?.reasons?.join('\n'));
+    return badge('good', member?.arbiter ? 'arbiter' : 'ready');
 }
 
 // The kind of a badge or tile for `survives` of /status.

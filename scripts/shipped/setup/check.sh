@@ -24,7 +24,7 @@ check_disk() {
     t1=$(date +%s%N)
     rm -f "$dir/.setup-probe"
     t1=$(((t1 - t0) / 20000))
-    if [ "$t1" -gt 20000 ]; then hint "disk: a synchronous write takes $((t1 / 1000)) ms, which delays acknowledgements; SSDs take 1 to 5 ms"; else good "disk: a synchronous write takes $t1 us"; fi
+    if [ "$t1" -gt 20000 ] && ! is_arbiter; then hint "disk: a synchronous write takes $((t1 / 1000)) ms, which delays acknowledgements; SSDs take 1 to 5 ms"; else good "disk: a synchronous write takes $t1 us"; fi
 }
 check_clock() {
     local apart others='' is_apart=''
@@ -215,13 +215,14 @@ run_check() {
         hint "cluster: this host is not a node of a cluster: bilrost-setup init, or join LINE"
     fi
     check_certificate client "$etc/tls/server.pem"
-    [ -f "$listeners_conf" ] || hint "clients: bilrost-setup has opened no listener to the network: bilrost-setup expose opens listeners for remote clients"
-    check_anonymous_listeners
+    [ -f "$listeners_conf" ] || is_arbiter || hint "clients: bilrost-setup has opened no listener to the network: bilrost-setup expose opens listeners for remote clients"
+    is_arbiter || check_anonymous_listeners
     check_firewall
     check_clock
     check_disk
     check_limits
     check_upgrade
+    check_backup_keys
     check_backups
     check_end
 }

@@ -57,12 +57,15 @@ need_tools() {
         command -v $t >/dev/null || fail 69 "the program $t is missing: install it (packages openssl, util-linux, coreutils, iproute2)"
     done
 }
+install_line() { if command -v dnf >/dev/null; then echo "dnf install $1"; else echo "apt install $1"; fi; } # PACKAGE
 need_good_conf() {
     [ -f "$conf" ] || fail 78 "there is no $conf: install the package bilrost first"
     test_conf || fail 78 "the existing configuration has an error, correct it first: $conf_error"
     conf_load
 }
 is_node() { [ -f "$cluster_conf" ]; }
+is_arbiter() { [ "$(conf_get clusterConfig.arbiter)" = true ]; }
+need_server() { ! is_arbiter || fail 78 "this node is an arbiter, and takes no clients: run this command on the servers"; }
 
 api() {
     local socket
@@ -110,6 +113,7 @@ members() { # a line each: uuid, address, port, state, "removed", "revoked" or "
          name = value("name"); sub(/^"/, "", name)
          id = value("id"); sub(/^"/, "", id); print id, address, value("port"), state, mark, name}'
 }
+arbiter_ids() { api cluster | grep -o '{"id":"[^}]*"arbiter":true' | cut -d '"' -f 4; }
 own_id() { api cluster | sed -n 's/.*"local":"\([0-9a-f-]*\)".*/\1/p'; }
 alarm_sentences() { # IDENTIFIER PHRASE: a line for each such alarm; an older node has no identifiers, so the phrase finds its alarms
     api status | grep -o -e "{\"id\":\"$1\",\"level\":\"[a-z]*\",\"what\":\"[^\"]*" -e "{\"level\":\"[a-z]*\",\"what\":\"[^\"]*$2[^\"]*" |

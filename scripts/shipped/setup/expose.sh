@@ -190,6 +190,7 @@ run_expose() {
 
     begin
     need_good_conf
+    [ "$tls_port$wss_port" = 00 ] || need_server
     stage_certificate
     if [ ! -f "$listeners_conf" ] || [ ! -f "$users_conf" ] || [ -n "${is_given[--user]:-}${is_given[--password-file]:-}" ]; then
         stage_users

@@ -3,7 +3,7 @@
 # Part of bilrost-setup.
 # SPDX-License-Identifier: Apache-2.0
 
-stage_dir='' is_committed='' keep_new_data='' was_running='' disabled_units=()
+stage_dir='' scratch_dir='' is_committed='' keep_new_data='' was_running='' disabled_units=()
 has_group=''
 can_set_group() {
     [ -n "$has_group" ] || if getent group bilrost >/dev/null 2>&1; then has_group=yes; else has_group=no; fi
@@ -39,7 +39,7 @@ begin() {
     [ -n "$root" ] || [ "$(id -u)" = 0 ] || fail 77 "only root may change $etc: sudo bilrost-setup $command"
     if [ -n "$dry" ]; then
         stage_dir=$(mktemp -d) || fail 73 "cannot write to ${TMPDIR:-/tmp}"
-        trap 'rm -rf "$stage_dir"' EXIT
+        trap 'rm -rf "$stage_dir" "$scratch_dir"' EXIT
         mkdir "$stage_dir/new" "$stage_dir/old" && : >"$stage_dir/plan"
         return
     fi
@@ -68,7 +68,7 @@ clean_up_on_exit() {
     [ "$code" -eq 0 ] || [ ${#disabled_units[@]} -eq 0 ] || systemctl enable --quiet --now "${disabled_units[@]}"
     [ "$code" -eq 0 ] || cancel_drain
     [ "$code" -eq 0 ] || remove_new_data_dir
-    rm -rf "$stage_dir"
+    rm -rf "$stage_dir" "$scratch_dir"
     exit "$code"
 }
 

@@ -16,7 +16,7 @@ print_join_line() { # the join line of a new token
     printf 'secret %s\nexpires %s\nuses %s\n' "$secret" "$until" "$uses" | write "$etc/ca/tokens/.$id"
     mv "$etc/ca/tokens/.$id" "$etc/ca/tokens/$id" || fail 73 "cannot write $etc/ca/tokens"
     enrol_start
-    say "Run this on each additional host (at most $uses, until $(date -u -d "@$until" '+%F %R UTC')), with the package installed:"
+    [ -n "$is_rebuild" ] || say "Run this on each additional host (at most $uses, until $(date -u -d "@$until" '+%F %R UTC')), with the package installed:"
     say ""
     printf 'bilrost-setup join %s/%s-%s/%s/%s\n' "$(sed -n 's/^enrol=//p' "$etc/ca/self")" "$id" "$secret" "$(fingerprint "$etc/ca/ca.pem")" "$until"
     say ""
@@ -72,7 +72,7 @@ run_init() {
     print_first_user
     print_join_line
     say "Between the hosts these ports have to be open: $port udp and tcp, $rpc_port tcp; to this host also $enrol_port tcp while hosts"
-    say "join.  Next: bilrost-setup expose, bilrost-setup check."
+    say "join.  Next: $([ -n "$is_rebuild" ] || echo 'bilrost-setup expose, ')bilrost-setup check."
 }
 print_first_user() {
     [ -n "$first_password" ] || return 0
@@ -205,6 +205,8 @@ run_sign() {
     env=$(conf_get clusterConfig.env)
     [ -z "$their_env" ] || [ "$their_env" = "$env" ] || reject_join "this is the cluster \"$env\", not \"$their_env\": omit --env, or use a join line of the other cluster"
     [ "$at" != "$(sed -n 's/^self=//p' "$etc/ca/self")" ] || reject_join "$at is the first host itself: give this host's own address with --host"
+    [ -z "$(field arbiter)" ] || ! api format | grep -q '"dataFormat":[0-6]\b' ||
+        reject_join "an arbiter needs data format 7: upgrade all nodes, and run bilrostctl format release"
     uses=$(sed -n 's/^uses //p' "$token")
     used=$(sed -n 's/^used //p' "$token")
     if ! grep -qxF -- "$at" <<<"$used"; then
@@ -230,6 +232,7 @@ run_sign() {
     printf 'bilrost-enrol 1\nenv=%s\nseeds=%s\ndomain=%s\nname=%s\n' "$env" "$seeds" "$domain_now" "$(hostname)"
     printf 'addresses=%s\nrouter_id=%s\n' "$(conf_get clusterConfig.virtualAddresses)" "$(sed -n 's/^# router-id //p' "$keepalived_conf" 2>/dev/null)"
     public_listeners | sed 's/^/listener=/'
+    echo knows_arbiter=1
     [ ! -f "$console_conf" ] || echo console=1
     [ ! -f "$local_conf" ] || echo close_local=1
     [ ! -f "$acme_hook" ] || sed -n 's/.* --acme \([A-Za-z0-9.-]*\) .*/acme=\1/p' "$acme_hook"
@@ -238,5 +241,6 @@ run_sign() {
     put_file gossip.keys "$(conf_get clusterConfig.keyFile)"
     put_file passwords "$(conf_get auth.password_file)"
     put_file api-tokens "$(conf_get apiServerConfig.tokenFile)"
+    put_file backup-keys "$backup_keys"
     echo '--- end'
 }

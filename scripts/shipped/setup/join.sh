@@ -106,6 +106,7 @@ run_join() {
     need_tools
     begin
     need_good_conf
+    [ -z "$arbiter" ] || ! is_node || is_arbiter || fail 78 "this host is a server of a cluster: bilrost-setup leave first, then join --arbiter"
     if [ -z "$force" ] && is_joined_well; then
         apply_options_of_node
         return
@@ -125,15 +126,16 @@ run_join() {
     fi
     if [ -n "$dry" ]; then
         say "Would ask $first to add $host as a node, and would then create or replace these files:"
-        printf '  %s\n' "$cluster_conf" ${zone:+"$zone_conf"} "$users_conf" "$etc"/cluster/{ca.pem,node.pem,node.key,gossip.keys} "$etc/api-tokens" >&2
+        printf '  %s\n' "$cluster_conf" ${zone:+"$zone_conf"} ${arbiter:+"$arbiter_conf"} "$users_conf" "$etc"/cluster/{ca.pem,node.pem,node.key,gossip.keys} "$etc/api-tokens" >&2
         return 0
     fi
     [ -n "$was_node" ] || back_up_data_dir
     uuid=$(node_id) && is_uuid "$uuid" || fail 78 "the data directory $(conf_get data_dir) has no usable identifier"
     new_key | write "$stage_dir/node.key"
-    printf 'uuid=%s\nat=%s\nenv=%s\ntime=%s\n' "$uuid" "$(endpoint "$host" "$port")" "$env" "$(date +%s)" | write "$stage_dir/ask"
+    printf 'uuid=%s\nat=%s\nenv=%s\ntime=%s\narbiter=%s\n' "$uuid" "$(endpoint "$host" "$port")" "$env" "$(date +%s)" "$arbiter" | write "$stage_dir/ask"
     request_of "$stage_dir/node.key" "$uuid" >>"$stage_dir/ask" || fail 69 "openssl could not create a certificate request"
     enrol "$stage_dir/ca.pem" "$stage_dir/ask"
+    [ -z "$arbiter" ] || [ -n "$(answer knows_arbiter)" ] || fail 78 "$first_host runs a version without arbiters: upgrade all nodes first"
     answer_file ca.pem | stage "$etc/cluster/ca.pem" 0640 # all CAs of the cluster, and the one that the join line names
     answer_file node.pem | stage "$etc/cluster/node.pem" 0640
     stage "$etc/cluster/node.key" 0640 <"$stage_dir/node.key"
@@ -145,6 +147,8 @@ run_join() {
     env=$(answer env) seeds=$(answer seeds)
     stage_cluster_conf "$env" "$seeds" "$(answer domain)"
     [ -z "$zone" ] || stage_zone_conf
+    [ -z "$arbiter" ] || stage_arbiter_conf
+    [ -f "$backup_keys" ] || ! has_answer backup-keys || answer_file backup-keys | stage "$backup_keys" 0640
     show_plan
     commit
     [ -z "$zone" ] || need_zone_in_effect
@@ -155,6 +159,12 @@ run_join() {
     finish
     say ""
     say "This host is a node of the cluster \"$env\" at $host; all nodes: ${seeds//,/, }."
+    conf_load
+    seal_host_files || say "Missing: backups lack the files of this host until you correct that."
+    if is_arbiter; then
+        say "It is an arbiter: it votes and stores, and takes no clients.  Next: bilrost-setup check."
+        return
+    fi
     [ -n "$(answer listener)$(public_listeners)" ] || say "Next: bilrost-setup expose, bilrost-setup check."
     print_missing_listeners
     take_over_addresses

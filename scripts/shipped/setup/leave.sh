@@ -125,7 +125,7 @@ run_leave() {
         stop_cluster_units
         [ -n "$dry" ] || systemctl stop bilrostd.service || fail 69 "bilrostd does not stop: systemctl status bilrostd"
     fi
-    remove_with_backup "$cluster_conf" "$zone_conf" "$addresses_conf" "$keepalived_conf" "$listeners_conf" "$console_conf" "$acme_hook" "$etc/cluster" "$etc/ca"
+    remove_with_backup "$cluster_conf" "$zone_conf" "$arbiter_conf" "$backup_keys" "$(conf_get host_files)" "$addresses_conf" "$keepalived_conf" "$listeners_conf" "$console_conf" "$acme_hook" "$etc/cluster" "$etc/ca"
     back_up_data_dir
     finish
     rm -f "$stage_dir/aside"
@@ -151,7 +151,7 @@ run_reset() {
         stop_cluster_units
         [ -n "$dry" ] || systemctl stop bilrostd.service 2>/dev/null
     fi
-    remove_with_backup "$cluster_conf" "$zone_conf" "$addresses_conf" "$keepalived_conf" "$users_conf" "$listeners_conf" "$console_conf" "$local_conf" "$etc/cluster" "$etc/ca" "$etc/tls" "$acme_hook"
+    remove_with_backup "$cluster_conf" "$zone_conf" "$arbiter_conf" "$backup_keys" "$(conf_get host_files)" "$addresses_conf" "$keepalived_conf" "$users_conf" "$listeners_conf" "$console_conf" "$local_conf" "$etc/cluster" "$etc/ca" "$etc/tls" "$acme_hook"
     [ -n "$dry" ] || test_conf || fail 78 "the remaining configuration would be invalid: $conf_error"
     finish
     if [ -n "$delete_data" ] && [ -n "$dir" ] && [ -f "$dir/FORMAT" ]; then

@@ -39,10 +39,11 @@ seeds_of() { # LIST SEEDS: the seeds that are members now, in the same order, be
     echo "$seeds"
 }
 run_sync() {
-    local seeds now list work is_stale=''
+    local seeds now list work is_stale='' code=0
     need_tools
     is_node || return 0
     conf_load
+    seal_host_files || code=$?
     now=$(conf_get clusterConfig.seedEndpoints)
     list=$(members)
     [ -n "$list" ] || fail 69 "bilrostd does not answer on $(conf_get apiServerConfig.unixSocket): systemctl status bilrostd"
@@ -52,7 +53,7 @@ run_sync() {
     seeds=$now
     [ "$(wc -l <<<"$list")" -le 1 ] || seeds=$(seeds_of "$list" "$now")
     ! has_stale_keepalived "$seeds" || is_stale=1
-    if [ "$seeds" = "$now" ] && [ ! -s "$work/new" ] && [ -z "$is_stale" ]; then rm -rf "$work"; return 0; fi
+    if [ "$seeds" = "$now" ] && [ ! -s "$work/new" ] && [ -z "$is_stale" ]; then rm -rf "$work"; return $code; fi
     begin
     need_good_conf
     [ "$seeds" = "$now" ] || stage_cluster_conf "$(conf_get clusterConfig.env)" "$seeds" "$(conf_get clusterConfig.clusterDomainName)"

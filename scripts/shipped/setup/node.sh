@@ -15,6 +15,12 @@ rpcConfig: { host = "$host"; port = $rpc_port; enableSSL = true;
   sslConfig: { certFile = "$etc/cluster/node.pem"; keyFile = "$etc/cluster/node.key"; trustCertsFile = "$etc/cluster/ca.pem"; }; };
 END
 }
+stage_arbiter_conf() {
+    stage "$arbiter_conf" 0640 <<END
+# Written by bilrost-setup join --arbiter.  To make this node a server, remove this file, and restart bilrostd.
+clusterConfig: { arbiter = true; };
+END
+}
 first_password='' passwords_path='' must_add_user=''
 read_password() {
     if [ -n "$password_file" ]; then
@@ -37,7 +43,7 @@ make_password_file() {
 stage_users() {
     local tokens
     passwords_path=$(conf_get auth.password_file) tokens=$(conf_get apiServerConfig.tokenFile)
-    if [ -z "$passwords_path" ] || [ ! -s "$passwords_path" ]; then
+    if [ ! -s "$passwords_path" ] && [ -z "$is_rebuild" ]; then
         read_password
         if has_service; then
             must_add_user=1

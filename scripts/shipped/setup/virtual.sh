@@ -143,7 +143,6 @@ addresses_restart() { # restarts keepalived with the current file
 }
 
 # ---- the command ---------------------------------------------------------------------------------------------------------------
-install_line() { if command -v dnf >/dev/null; then echo "dnf install keepalived"; else echo "apt install keepalived"; fi; }
 neighbours() { # ADDRESS...: the hardware addresses that answer for them
     local a
     for a in "$@"; do timeout 1 bash -c 'echo >"/dev/udp/$1/9"' _ "$a" 2>/dev/null; done
@@ -192,8 +191,9 @@ run_address() {
     need_good_conf
     if [ -n "$remove" ]; then remove_addresses; return; fi
     is_node || fail 78 "this host is not a node of a cluster: bilrost-setup init, or join LINE"
+    need_server
     [ -z "$(printf '%s\n' "${words[@]}" | sort | uniq -d)" ] || fail 64 "an address is given twice"
-    command -v keepalived >/dev/null || fail 69 "the program keepalived is missing: $(install_line)"
+    command -v keepalived >/dev/null || fail 69 "the program keepalived is missing: $(install_line keepalived)"
     list=$(members)
     for a in "${words[@]}"; do need_free_address "$a" "$list"; done
     need_free_ids "${words[@]}"
@@ -257,7 +257,7 @@ check_addresses() { # LIST
             fi
             ;;
         esac
-        missing=$(awk '$4 == "alive" && $5 == "-" {print $1, $2}' <<<"$1" | grep -vF -- "$(ids_of nodes <<<"$line")" | cut -d' ' -f2 | tr '\n' ' ')
+        missing=$(awk '$4 == "alive" && $5 == "-" {print $1, $2}' <<<"$1" | grep -vF -- "$(ids_of nodes <<<"$line"; arbiter_ids)" | cut -d' ' -f2 | tr '\n' ' ')
         [ -z "$missing" ] || wrong "virtual address: $a is not configured on ${missing% }: run bilrost-setup address with the same addresses on each host"
     done < <(known_addresses)
     [ -n "$own" ] || return 0

@@ -96,6 +96,11 @@ bool balance_is_usable(const struct balance_analysis *s, const struct uuid *node
     return n && n->is_live && !n->is_draining && !n->is_removed;
 }
 
+bool balance_may_lead(const struct balance_analysis *s, const struct uuid *node_id)
+{
+    return balance_is_usable(s, node_id) && !balance_node_of(s, node_id)->is_arbiter;
+}
+
 /* Tells whether the node has been dead for the whole grace period. */
 bool balance_is_lost(const struct balance_analysis *s, const struct uuid *node_id)
 {

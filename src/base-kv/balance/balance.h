@@ -32,6 +32,7 @@ struct balance_node {
     bool is_live;     /* alive or suspected */
     bool is_draining; /* gets no new replicas and gives its leaderships away */
     bool is_chronic;  /* draining because of a long sickness: it also gives its votes away */
+    bool is_arbiter;  /* it leads only in place of a draining node, if no other one can */
     /* an operator removes this node, alive or dead: it must not keep any replica */
     bool is_removed;
     usec_t dead_usec; /* time since the node died or left */

@@ -138,6 +138,8 @@ struct balance_tally balance_tally_of(const struct balance_analysis *s, const st
 bool balance_is_live(const struct balance_analysis *s, const struct uuid *node_id);
 /* The node is live and may get new replicas. */
 bool balance_is_usable(const struct balance_analysis *s, const struct uuid *node_id);
+/* The node is usable, and no arbiter. */
+bool balance_may_lead(const struct balance_analysis *s, const struct uuid *node_id);
 /* The node has been dead for longer than the grace period. */
 bool balance_is_lost(const struct balance_analysis *s, const struct uuid *node_id);
 bool balance_is_removed(const struct balance_analysis *s, const struct uuid *node_id);

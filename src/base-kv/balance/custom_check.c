@@ -86,6 +86,8 @@ static const char *check_transfer(const struct balance_analysis *s,
         return "the node leads the range already";
     if (!balance_is_usable(s, to))
         return "the new leader is draining or dead";
+    if (!balance_may_lead(s, to))
+        return "the new leader is an arbiter";
     return balance_is_ready(s, m) ? NULL : "the new leader is behind";
 }
 

@@ -68,6 +68,8 @@ static void put_node(struct buf *out, const struct balance_view *v, const struct
                : n->is_draining || n->is_removed ? "draining"
                                                  : "usable",
                n->loop_count, load);
+    if (n->is_arbiter)
+        buf_put_str(out, STR(",\"arbiter\":true"));
     if (details->has_usage)
         buf_printf(
             out, ",\"cpuPercent\":%" PRIu64 ",\"diskBytes\":%" PRIu64 ",\"diskFreeBytes\":%" PRIu64,

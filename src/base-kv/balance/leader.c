@@ -23,6 +23,7 @@ static const struct range_member *best_successor(const struct balance_analysis *
         const struct range_member *m = &d->member[i];
         struct balance_tally t = balance_tally_of(s, &m->node);
         if (!m->is_voter || uuid_eq(&m->node, &d->leader) || !balance_is_ready(s, m) ||
+            !balance_may_lead(s, &m->node) ||
             !balance_load_allows(s, load, balance_node_index(s, &d->leader),
                                  balance_node_index(s, &m->node)))
             continue;
@@ -137,7 +138,7 @@ static bool extend_detour(const struct balance_analysis *s, struct detour_search
 {
     size_t at = balance_node_index(s, &d->leader);
     bool is_new = false;
-    if (d->is_joint || !balance_is_usable(s, &d->leader) || balance_leader_load(s, d) > 0 ||
+    if (d->is_joint || !balance_may_lead(s, &d->leader) || balance_leader_load(s, d) > 0 ||
         (search->hops[at] && search->hops[at] <= hops))
         return false;
     for (unsigned i = 0; i < d->member_count; i++) {
@@ -164,7 +165,7 @@ static unsigned find_shortest_detour(const struct balance_analysis *s, unsigned 
     struct detour_search search = {.source_leads_min = least + 2};
     bool has_new_nodes = false; /* there may be no node with exactly `least` leaderships */
     for (size_t i = 0; i < s->node_count; i++) {
-        search.hops[i] = s->tally[i].leads == least && balance_is_usable(s, &s->view->node[i].node);
+        search.hops[i] = s->tally[i].leads == least && balance_may_lead(s, &s->view->node[i].node);
         has_new_nodes = has_new_nodes || search.hops[i] > 0;
     }
     for (unsigned hops = 1; hops < limit && has_new_nodes; hops++) {
@@ -187,7 +188,7 @@ static void collect_detour(struct balance_analysis *s)
 {
     unsigned most = 0, shortest = (unsigned)s->node_count;
     for (size_t i = 0; i < s->node_count; i++)
-        if (balance_is_usable(s, &s->view->node[i].node) && s->tally[i].leads > most)
+        if (balance_may_lead(s, &s->view->node[i].node) && s->tally[i].leads > most)
             most = s->tally[i].leads;
     for (unsigned least = 0; least + 2 <= most; least++)
         shortest = find_shortest_detour(s, least, shortest, &s->leader_move[0]);
@@ -202,6 +203,17 @@ void balance_find_leader_moves(struct balance_analysis *s)
         collect_detour(s);
 }
 
+/* If the link between two servers is cut, both count as draining, and only their arbiter reaches both. */
+static const struct range_member *successor_of_leaving(const struct balance_analysis *s,
+                                                       const struct range_descriptor *d)
+{
+    const struct range_member *best = best_successor(s, d, /*load=*/0);
+    for (const struct range_member *m = d->member; !best && m < d->member + d->member_count; m++)
+        if (m->is_voter && balance_is_ready(s, m))
+            best = m;
+    return best;
+}
+
 /* Transfers the leadership of d: to the best successor if this node is draining or removed,
  * otherwise as the analysis has planned. */
 bool balance_leader(const struct balance_analysis *s, const struct range_descriptor *d,
@@ -209,7 +221,7 @@ bool balance_leader(const struct balance_analysis *s, const struct range_descrip
 {
     bool is_leaving = !balance_is_usable(s, &s->view->self);
     const struct balance_leader_move *move = find_planned_move(s, d);
-    const struct range_member *target = is_leaving ? best_successor(s, d, /*load=*/0)
+    const struct range_member *target = is_leaving ? successor_of_leaving(s, d)
                                         : move     ? move->to
                                                    : NULL;
     if (!target)

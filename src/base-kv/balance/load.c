@@ -180,7 +180,7 @@ bool balance_find_load_moves(struct balance_analysis *s)
     if (s->load < BALANCE_BUSY_LOAD)
         return false;
     for (size_t i = 0; i < s->node_count; i++) {
-        search.is_usable[i] = balance_is_usable(s, &s->view->node[i].node);
+        search.is_usable[i] = balance_may_lead(s, &s->view->node[i].node);
         usable += search.is_usable[i];
         sum += s->tally[i].load;
     }

@@ -105,14 +105,30 @@ static const struct range_descriptor *merger_of(const struct balance_analysis *s
     return left;
 }
 
-/* A voter of d that votes, or does not vote, in the other range. The leader only if there is no choice. */
+static bool votes_in(const struct range_descriptor *d, const struct uuid *node)
+{
+    const struct range_member *m = balance_member_of(d, node);
+    return m && m->is_voter;
+}
+
+/* A voter of both ranges that could lead d. */
+static const struct range_member *find_common_leader(const struct balance_analysis *s,
+                                                     const struct range_descriptor *d,
+                                                     const struct range_descriptor *other)
+{
+    for (const struct range_member *m = d->member; m < d->member + d->member_count; m++)
+        if (m->is_voter && votes_in(other, &m->node) && balance_may_lead(s, &m->node))
+            return m;
+    return NULL;
+}
+
+/* A voter of d that does not vote in the other range. The leader only if there is no choice. */
 static const struct range_member *find_voter(const struct range_descriptor *d,
-                                             const struct range_descriptor *other, bool votes_there)
+                                             const struct range_descriptor *other)
 {
     const struct range_member *found = NULL;
     for (const struct range_member *m = d->member; m < d->member + d->member_count; m++) {
-        const struct range_member *there = balance_member_of(other, &m->node);
-        if (m->is_voter && (there && there->is_voter) == votes_there &&
+        if (m->is_voter && !votes_in(other, &m->node) &&
             (!found || uuid_eq(&found->node, &d->leader)))
             found = m;
     }
@@ -122,9 +138,8 @@ static const struct range_member *find_voter(const struct range_descriptor *d,
 static bool plan_gathering(struct balance_analysis *s, const struct range_descriptor *left,
                            const struct range_descriptor *right)
 {
-    const struct range_member *from = find_voter(right, left, false),
-                              *to = find_voter(left, right, false),
-                              *common = find_voter(right, left, true);
+    const struct range_member *from = find_voter(right, left), *to = find_voter(left, right),
+                              *common = find_common_leader(s, right, left);
     if (!from || !to) /* ReplicaCntBalancer is about to drop a learner, or to add a voter */
         return true;
     if (uuid_eq(&from->node, &right->leader)) {

@@ -51,30 +51,39 @@ static bool is_live(const struct kv_loop *l, const struct uuid *node)
     return l->cluster_view && cluster_is_live(l->cluster_view, node, /*epoch=*/0);
 }
 
-static bool is_unfit(const struct kv_loop *l, const struct uuid *node)
+/* How well a node would lead; the best comes last. */
+enum fitness { FITNESS_UNFIT, FITNESS_APART, FITNESS_ARBITER, FITNESS_FULL };
+
+/* When the link between two servers is cut, only their arbiter reaches both. */
+static enum fitness fitness_of(const struct kv_loop *l, const struct uuid *node)
 {
-    return cluster_member_has_flag(l->cluster_view, node, CLUSTER_FLAGS_UNFIT);
+    if (cluster_member_has_flag(l->cluster_view, node, CLUSTER_FLAGS_UNFIT))
+        return FITNESS_UNFIT;
+    if (cluster_member_has_flag(l->cluster_view, node, CLUSTER_FLAG_INDIRECT))
+        return FITNESS_APART;
+    if (cluster_member_has_flag(l->cluster_view, node, CLUSTER_FLAG_ARBITER))
+        return FITNESS_ARBITER;
+    return FITNESS_FULL;
 }
 
-/* Returns the live voter with the most entries. An unfit node is chosen only if there is no
- * other. */
+/* Returns the fittest of the live voters, and of equally fit ones that with the most entries. */
 static uint64_t choose_successor(const struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     uint64_t best = 0, best_match = 0;
-    bool is_best_unfit = true;
+    enum fitness best_fitness = FITNESS_UNFIT;
     for (size_t i = 0; i < c->count; i++) {
         struct raft_peer p;
         if (c->member[i].id == r->id || !(c->member[i].role & RAFT_VOTER) ||
             !is_live(r->loop, &c->member[i].store) ||
             !raft_peer_get(&r->raft, c->member[i].id, &p) || p.state != RAFT_PEER_REPLICATE)
             continue;
-        bool unfit = is_unfit(r->loop, &c->member[i].store);
-        if (best && (unfit > is_best_unfit || (unfit == is_best_unfit && p.match < best_match)))
+        enum fitness fitness = fitness_of(r->loop, &c->member[i].store);
+        if (best && (fitness < best_fitness || (fitness == best_fitness && p.match < best_match)))
             continue;
         best = p.id;
         best_match = p.match;
-        is_best_unfit = unfit;
+        best_fitness = fitness;
     }
     return best;
 }
@@ -97,25 +106,26 @@ static bool hand_over(struct kv_replica *r)
     return has_live_voter;
 }
 
-/* Unfit nodes would otherwise pass the leadership around for ever. */
-static void hand_over_to_healthy(struct kv_replica *r)
+/* Requests would time out before the balancers act, and an operator may have disabled them. Only a fitter
+ * node gets the leadership, or it would be passed around for ever. */
+void kv_drain_yield_range(struct kv_replica *r)
 {
-    const struct raft_member *to =
-        kv_replica_is_leader(r) ? raft_config_find(raft_config_get(&r->raft), choose_successor(r))
-                                : NULL;
-    if (to && !is_unfit(r->loop, &to->store))
+    const struct kv_loop *l = r->loop;
+    const struct uuid *self = &l->kv->conf.node;
+    if (r->life.is_closed || !kv_replica_is_leader(r) ||
+        !cluster_member_has_flag(l->cluster_view, self,
+                                 CLUSTER_FLAGS_SLOW | CLUSTER_FLAG_STORAGE_FAILED))
+        return;
+
+    const struct raft_member *to = raft_config_find(raft_config_get(&r->raft), choose_successor(r));
+    if (to && fitness_of(l, &to->store) > fitness_of(l, self))
         (void)hand_over(r);
 }
 
-/* Requests would time out before the balancers act, and an operator may have disabled them. */
-void kv_drain_hand_over_if_sick(struct kv_loop *l)
+void kv_drain_yield_ranges(struct kv_loop *l)
 {
-    if (!cluster_member_has_flag(l->cluster_view, &l->kv->conf.node,
-                                 CLUSTER_FLAG_SICK | CLUSTER_FLAG_STORAGE_FAILED))
-        return;
     list_each_item (r, &l->replicas, struct kv_replica, link)
-        if (!r->life.is_closed)
-            hand_over_to_healthy(r);
+        kv_drain_yield_range(r);
 }
 
 /* Notes that the other voters of this range must confirm that they have its data. Counts a failure

@@ -35,8 +35,10 @@ void kv_bootstrap_stores(struct kv_loop *l);
 
 /* drain.c */
 void kv_drain_deinit(struct kv *kv);
-/* Transfers the leaderships of this loop while the node is sick or its disk has failed. */
-void kv_drain_hand_over_if_sick(struct kv_loop *l);
+/* Transfers the leaderships of this loop, or one of them, if the node is sick or an arbiter, or its disk has
+ * failed. */
+void kv_drain_yield_ranges(struct kv_loop *l);
+void kv_drain_yield_range(struct kv_replica *r);
 
 /* status.c */
 /* The members of the replica's configuration. Returns their number. */

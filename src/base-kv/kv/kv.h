@@ -116,8 +116,8 @@ void kv_stop(struct kv *kv);
 /* Stops kv unless that is done, and frees it. */
 struct kv *kv_free(struct kv *kv);
 
-/* True if this node is sick, as that loop knows. Call it on that loop. */
-bool kv_node_is_sick(const struct kv *kv, unsigned loop, const struct uuid *node);
+/* True if this node is sick or an arbiter, as that loop knows. Call it on that loop. */
+bool kv_node_is_slow(const struct kv *kv, unsigned loop, const struct uuid *node);
 
 /* --- stores */
 

@@ -127,7 +127,7 @@ static void add_node_health(const struct kv_loop *l, struct kv_member *member, u
 {
     for (struct kv_member *m = member; m < member + count; m++) {
         m->is_live = kv_node_is_live(l, &m->node);
-        m->is_sick = kv_node_is_sick(l->kv, l->index, &m->node);
+        m->is_sick = cluster_member_has_flag(l->cluster_view, &m->node, CLUSTER_FLAG_SICK);
         m->is_apart = cluster_member_has_flag(l->cluster_view, &m->node, CLUSTER_FLAG_INDIRECT);
     }
 }

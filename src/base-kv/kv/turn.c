@@ -32,6 +32,9 @@ static void pass_event(struct kv_replica *r, enum kv_event event)
     case KV_EVENT_STALE:
         kv_step_read_index(r, r->safe_time.ctx);
         break;
+    case KV_EVENT_ELECTED:
+        kv_drain_yield_range(r);
+        break;
     case KV_EVENT_DEPOSED:
         kv_snapshot_sender_stop(r);
         break;

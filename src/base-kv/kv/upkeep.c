@@ -119,7 +119,7 @@ static void on_upkeep(void *arg, usec_t now)
         kv_repair_upkeep(&l->kv->store[i]->home[l->index], now);
     }
     kv_catch_up_upkeep(l, now);
-    kv_drain_hand_over_if_sick(l);
+    kv_drain_yield_ranges(l);
     unsigned lines = LINES_MAX;
     list_each_item (r, &l->replicas, struct kv_replica, link) {
         if (!r->life.is_closed)

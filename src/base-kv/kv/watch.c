@@ -49,7 +49,7 @@ static void on_cluster_event(void *arg, struct cluster_view *view, const struct 
     if (ev->kind == CLUSTER_EV_CHANGED && (ev->member->flags & CLUSTER_FLAG_INDIRECT))
         kv_balance_check_at(l, kv_loop_now(l));
     if (ev->kind == CLUSTER_EV_CHANGED && uuid_eq(&ev->member->uuid, &l->kv->conf.node))
-        kv_drain_hand_over_if_sick(l);
+        kv_drain_yield_ranges(l);
     if (!is_relevant)
         return; /* a changed rule or administrative state: the balancers check again */
     if (ev->kind == CLUSTER_EV_ROW)

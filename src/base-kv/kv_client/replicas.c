@@ -53,14 +53,14 @@ const struct uuid *kv_client_route_replica_at(const struct kv_route *route, size
     return i < r->replicas.count ? &r->replicas.remote[i].node : NULL;
 }
 
-static bool is_sick(const struct kv_client *c, const struct uuid *node)
+static bool is_slow(const struct kv_client *c, const struct uuid *node)
 {
-    return cluster_member_has_flag(c->loop->conf.cluster_view, node, CLUSTER_FLAG_SICK);
+    return cluster_member_has_flag(c->loop->conf.cluster_view, node, CLUSTER_FLAGS_SLOW);
 }
 
 bool kv_client_replica_is_local(const struct kv_client *c, const struct kv_client_route *r)
 {
-    return r->info.is_local && r->info.is_ready && !is_sick(c, self_of(c));
+    return r->info.is_local && r->info.is_ready && !is_slow(c, self_of(c));
 }
 
 struct uuid kv_client_replica_choose(struct kv_client *c, const struct kv_client_route *r)
@@ -71,7 +71,7 @@ struct uuid kv_client_replica_choose(struct kv_client *c, const struct kv_client
     const struct kv_client_replica *usable[RANGE_MEMBER_MAX];
     unsigned count = 0;
     for (unsigned i = 0; i < r->replicas.count; i++)
-        if (now >= r->replicas.remote[i].avoid_until && !is_sick(c, &r->replicas.remote[i].node))
+        if (now >= r->replicas.remote[i].avoid_until && !is_slow(c, &r->replicas.remote[i].node))
             usable[count++] = &r->replicas.remote[i];
     return count > 0 ? usable[rng_below(c->loop->conf.rng, count)]->node : r->info.leader;
 }

@@ -146,3 +146,28 @@ bool cluster_revoked_key_parse(struct str key, struct uuid *out_node)
     return key.n > prefix.n && memcmp(key.p, prefix.p, prefix.n) == 0 &&
            uuid_parse(str_view(key.p + prefix.n, key.n - prefix.n), out_node);
 }
+
+static bool is_working(const struct cluster_member *m)
+{
+    return m->state == CLUSTER_ST_ALIVE &&
+           !(m->flags & (CLUSTER_FLAG_SICK | CLUSTER_FLAG_STORAGE_FAILED | CLUSTER_FLAG_INDIRECT));
+}
+
+bool cluster_is_spare_arbiter(const struct cluster_view *s, const struct uuid *node)
+{
+    if (!cluster_member_has_flag(s, node, CLUSTER_FLAG_ARBITER))
+        return false;
+
+    const struct cluster_member *m;
+    size_t server_count = 0;
+    for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++) {
+        if (m->flags & CLUSTER_FLAG_ARBITER)
+            continue;
+        if (is_working(m))
+            server_count++;
+        else if (!cluster_is_lost(s, m) &&
+                 cluster_admin_state_get(s, &m->uuid) != CLUSTER_ADMIN_REMOVE)
+            return false;
+    }
+    return server_count >= 2;
+}

@@ -44,5 +44,9 @@ void cluster_revoked_put(struct cluster_view *s, const struct uuid *node, bool i
 /* Returns whether this is the key of a "revoked" row, and its node. */
 bool cluster_revoked_key_parse(struct str key, struct uuid *out_node);
 
+/* True if this node is an arbiter, and all servers work. Its pace and its size then limit nobody. A server
+ * is a member that is no arbiter. s may be NULL. */
+bool cluster_is_spare_arbiter(const struct cluster_view *s, const struct uuid *node);
+
 /* True if an operator has ever removed or forgotten a node of this cluster. */
 bool cluster_has_removed_nodes(const struct cluster_view *s);

@@ -37,11 +37,16 @@ enum cluster_flag {
     CLUSTER_FLAG_SICK = 32,
     CLUSTER_FLAG_UNRESPONSIVE = 64,
     CLUSTER_FLAG_CHRONIC = 128,
+    CLUSTER_FLAG_ARBITER = 256,
 };
 
 /* A member with one of these flags gets no clients, replicas or leaderships. */
 #define CLUSTER_FLAGS_UNFIT                                                                        \
     (CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED | CLUSTER_FLAG_SICK)
+
+/* A member with one of these flags reads from the leaders, not from its own replicas. So no write waits for
+ * it. */
+#define CLUSTER_FLAGS_SLOW (CLUSTER_FLAG_SICK | CLUSTER_FLAG_ARBITER)
 
 #define CLUSTER_ACCUSERS_MAX 4
 #define CLUSTER_HOST_NAME_MAX 64

@@ -101,6 +101,7 @@ static struct health_member member_of(const struct cluster_view *v, const struct
                                                 !(m->flags & CLUSTER_FLAG_SICK),
                                   .is_unresponsive = m->flags & CLUSTER_FLAG_UNRESPONSIVE,
                                   .is_apart = m->flags & CLUSTER_FLAG_INDIRECT,
+                                  .is_arbiter = m->flags & CLUSTER_FLAG_ARBITER,
                                   .alive_at = seen.alive_at,
                                   .link_failed_at = seen.link_failed_at};
 }

@@ -176,9 +176,10 @@ bool directory_has_registrar_failed(const struct directory_loop *d)
     return net_loop_now(d->net) < d->registrar_failed_until;
 }
 
+/* A CONNECT would wait for such a registrar. */
 static bool has_given_up(const struct cluster_member *m)
 {
-    return (m->flags & CLUSTER_FLAG_UNRESPONSIVE) != 0;
+    return (m->flags & (CLUSTER_FLAG_UNRESPONSIVE | CLUSTER_FLAG_ARBITER)) != 0;
 }
 
 bool directory_members_check_flags(struct directory_loop *d)

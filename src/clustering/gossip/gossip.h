@@ -47,6 +47,7 @@ enum gossip_flag {
     GOSSIP_FLAG_SICK = 32,          /* much slower than its peers: it leads and gets nothing */
     GOSSIP_FLAG_UNRESPONSIVE = 64,  /* sick, and no client of another node may wait for it */
     GOSSIP_FLAG_CHRONIC = 128,      /* sick for so long that other nodes take its votes */
+    GOSSIP_FLAG_ARBITER = 256,      /* it only votes and stores, and may be slow */
 };
 
 struct gossip_member {

@@ -83,6 +83,7 @@ static void conditions_update(struct health *h)
     h->verdict.is_disk_failed = s->is_disk_failed;
     h->verdict.is_disk_slow = h->now >= h->busy_since + BUSY_USEC_MAX || h->disk.recent >= hang ||
                               h->disk.typical >= HEALTH_DISK_ALARM_FACTOR * h->threshold;
+    h->verdict.is_disk_slow &= !s->is_arbiter;
     h->verdict.is_disk_stuck = s->disk_usec >= STUCK_USEC;
     h->verdict.has_hung = h->now < h->hung_until;
     h->verdict.is_apart = h->now < h->apart_until;
@@ -91,12 +92,14 @@ static void conditions_update(struct health *h)
 bool health_is_dispensable(const struct health *h, bool has_symptom)
 {
     size_t serving = 0, nodes = 1;
+    bool has_place_for_clients = false;
     for (const struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++) {
         nodes += p->is_live;
         serving += p->is_live && p->member.is_serving;
+        has_place_for_clients |= p->is_live && p->member.is_serving && !p->member.is_arbiter;
     }
-    return h->sample.threshold != 0 &&
-           (has_symptom ? serving > 0 : contact_is_majority(serving, nodes));
+    return h->sample.threshold != 0 && has_place_for_clients &&
+           (has_symptom || contact_is_majority(serving, nodes));
 }
 
 static void on_symptom(struct health *h, enum health_symptom symptom)
@@ -153,6 +156,8 @@ static void sickness_update(struct health *h)
 /* A sick node leads nothing, so its disk may be idle. It must not seem to have recovered by that. */
 static uint8_t wants_of(const struct health *h)
 {
+    if (h->sample.is_arbiter && !health_is_sick(h))
+        return health_late_count(h) > 0 ? HEALTH_WANT_PROBES : 0;
     if (health_is_sick(h) || h->disk.recent >= h->threshold)
         return HEALTH_WANT_PROBES | HEALTH_WANT_SYNCS;
     return h->loops.recent >= h->threshold || health_late_count(h) > 0 ? HEALTH_WANT_PROBES : 0;

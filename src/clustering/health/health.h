@@ -37,14 +37,16 @@ struct health_sample {
     bool is_disk_failed;    /* full or damaged */
     bool is_disk_busy;      /* its queue of writes is full */
     bool has_indirect_peer; /* a member that is not sick answers gossip only through others */
+    bool is_arbiter;
 };
 
 struct health_member { /* another live node */
     struct uuid node;
     uint64_t epoch;
-    bool is_serving;       /* ready, and not sick */
-    bool is_unresponsive;  /* it has taken the blame for its bad links */
-    bool is_apart;         /* so it has a link that works, beside a broken one */
+    bool is_serving;      /* ready, and not sick */
+    bool is_unresponsive; /* it has taken the blame for its bad links */
+    bool is_apart;        /* so it has a link that works, beside a broken one */
+    bool is_arbiter;
     usec_t alive_at;       /* it has answered gossip after this time */
     usec_t link_failed_at; /* when a connection to it last failed, for whichever work */
 };

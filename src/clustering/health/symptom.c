@@ -110,27 +110,52 @@ static bool must_yield_for_link(const struct health *h, const struct health_peer
     health_link_report(h, &p->member.node, &own);
     uint64_t late = health_link_late_count(h, p), few = late / LATE_MIN;
     if (health_link_is_broken(h, p) || late < ONE_LINK_LATE_MIN || p->report.other_late_max > few ||
-        !p->member.is_serving || has_more_work(p->report.traffic_rate, h->links.rate, LITTLE_BYTES))
+        !p->member.is_serving || p->member.is_arbiter ||
+        has_more_work(p->report.traffic_rate, h->links.rate, LITTLE_BYTES))
         return false;
+
+    /* A delay of all links of p that is near the threshold makes only some of them late. */
+    if (p->report.other_rtt_min >= h->threshold && p->report.other_rtt_min >= p->rtt / 2)
+        return false;
+
     return own.other_late_max >= ONE_LINK_LATE_MIN ||
            (own.other_late_max <= few && uuid_cmp(&h->self, &p->member.node) > 0);
 }
 
+/* A small box with a memory card is much slower than the servers, and often stalls for a second. */
+static bool is_normal_for_arbiter(const struct health *h, enum health_symptom s)
+{
+    return s == HEALTH_DISK_SLOW || s == HEALTH_LOOPS_SLOW ||
+           (s == HEALTH_DISK_HANGS && !h->verdict.is_disk_stuck);
+}
+
 static bool has_symptom(const struct health *h, enum health_symptom s)
 {
+    if (h->sample.is_arbiter && is_normal_for_arbiter(h, s))
+        return false;
+
+    /* A tie changes nothing, so the death of a third node does not cure a sick one. */
+    bool wins_tie = h->verdict.sickness == s;
     size_t faster = 0, voters = 1, nodes = 1;
     bool must_yield = false;
     for (const struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++) {
         if (!p->is_live)
             continue;
+
+        /* The disk of one of two servers hangs. The arbiter's own is no measure, so it sides with the faster
+         * server. */
+        if (p->member.is_arbiter && s != HEALTH_LINKS_SLOW) {
+            wins_tie = true;
+            continue;
+        }
+
         enum vote vote = vote_of(h, p, s);
         nodes++;
         voters += vote != VOTE_ABSTAIN;
         faster += vote == VOTE_FASTER;
         must_yield |= s == HEALTH_LINKS_SLOW && vote == VOTE_FASTER && must_yield_for_link(h, p);
     }
-    /* A tie changes nothing, so the death of a third node does not cure a sick one. */
-    return contact_is_majority(faster, voters - (h->verdict.sickness == s)) ||
+    return contact_is_majority(faster, voters - wins_tie) ||
            (must_yield && contact_is_majority(nodes - 1, nodes));
 }
 

@@ -102,7 +102,7 @@ static void serve(struct api *api, const struct api_peer_request *request, struc
         [API_PEER_DROP_ALARMS] = api_serve_drops, [API_PEER_ACKNOWLEDGE] = api_serve_drops,
         [API_PEER_RESTORED] = api_serve_restore,  [API_PEER_TENANT_WAIT] = api_serve_tenant_wait,
         [API_PEER_MOVE] = api_serve_move,         [API_PEER_CONNECTORS] = api_serve_connectors,
-        [API_PEER_DAMAGE] = api_serve_damage,
+        [API_PEER_DAMAGE] = api_serve_damage,     [API_PEER_HOST_FILES] = api_serve_host_files,
     };
     static_assert(countof(table) == API_PEER_OP_END, "every request has a row");
     table[request->op](api, request, job);

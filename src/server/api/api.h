@@ -70,6 +70,7 @@ struct api_conf {
     struct net_tls *tls;                       /* NULL: no TLS */
     struct net_worker *worker;                 /* for passwords of operators */
     struct net_worker *disk_worker;            /* for files in data_path */
+    const char *host_files_path;               /* for backups; NULL: none */
     const char *console_dir;                   /* files of the web console; NULL: none */
     const char *console_names; /* host names of the console, with commas between them; borrowed */
     const char *sign_out_url;  /* ends a single sign-on; borrowed; NULL: none */
@@ -78,7 +79,8 @@ struct api_conf {
     size_t connection_count_max; /* over TCP, and the same number over the unix socket; 0: 256 */
     bool is_metrics_open;        /* /metrics, /healthz and /readyz need no token */
     bool is_health_open;         /* /healthz and /readyz need no token */
-    bool speaks_bifromq;         /* see bifromq/bifromq_priv.h */
+    bool is_arbiter;
+    bool speaks_bifromq; /* see bifromq/bifromq_priv.h */
     const struct log *log;
     /* Lowers data_format->oldest for the whole cluster. */
     void (*mark_upgraded)(void *arg, enum format from);

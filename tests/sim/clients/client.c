@@ -63,7 +63,7 @@ static void connection_fail(struct sim_client *c, const char *name, uint32_t cod
     /* A node that refuses at once must not be asked a thousand times a second. */
     usec_t pause = c->state == CLIENT_CONNECTED ? 0 : 100 * USEC_MSEC;
     connection_end(c, name, SYS_CLOSE_ORDERLY, code);
-    c->node = (c->node + 1) % play.settings->node_count;
+    c->node = (c->node + 1) % play.settings->server_count;
     c->deadline += pause + c->profile->retry_usec;
 }
 
@@ -84,7 +84,7 @@ void client_move(struct sim_client *c, const struct action *a)
         connection_end(c, "vanished", SYS_CLOSE_SILENT, 0);
     else
         connection_end(c, "closed", SYS_CLOSE_ORDERLY, 0);
-    c->node = a->node;
+    c->node = a->node % play.settings->server_count;
     c->wants_clean_start |= a->is_clean;
     c->wants_connection = true;
 }

@@ -34,7 +34,7 @@ void play_begin(const struct settings *s, const char *prefix, bool is_verbose)
     play = (struct play){.settings = s, .prefix = prefix, .is_verbose = is_verbose};
     for (uint32_t i = 0; i < s->client_count; i++) {
         char name[] = {(char)('a' + i), 0};
-        clients[i] = client_new(name, &s->client[i], i % s->node_count);
+        clients[i] = client_new(name, &s->client[i], i % s->server_count);
     }
 }
 

@@ -66,5 +66,7 @@ void settings_format(const struct settings *s, struct buf *out)
         buf_printf(out, ", Durability 2");
     if (s->has_few_indexes)
         buf_printf(out, ", nodes without an index");
+    if (s->server_count < s->node_count)
+        buf_printf(out, ", the last node is an arbiter");
     buf_put_u8(out, '\n');
 }

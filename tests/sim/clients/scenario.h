@@ -52,6 +52,7 @@ struct settings {
     uint64_t seed;
     const char *world;
     uint32_t node_count, loop_count, client_count;
+    uint32_t server_count; /* a further node is an arbiter */
     usec_t node_delay, client_delay, sync_usec;
     usec_t jitter_usec; /* between the nodes */
     uint32_t socket_bytes, preemption_ppm, batch_delay_ms;

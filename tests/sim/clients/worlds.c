@@ -76,6 +76,15 @@ const struct world worlds[] = {
     {"steady", "patient clients, as scripts/torture has them", .weight = 1,
      .faults = FAULTS_ONE_NODE, .is_patient = true, .retained = 50, .leaving = 15, .moving = 12,
      .members = 40},
+    {"arbiter", "a slow and distant arbiter beside the servers, while one node fails", .weight = 3,
+     .has_arbiter = true, .faults = FAULTS_ONE_NODE, .retained = 45, .leaving = 25, .moving = 20,
+     .members = 25, .impatient = 30},
+    {"arbiter-sickbay", "the same cluster, and a node or a link stays half broken", .weight = 2,
+     .has_arbiter = true, .faults = FAULTS_LASTING, .retained = 15, .leaving = 30, .moving = 20,
+     .members = 10, .impatient = 30},
+    {"arbiter-storm", "the same cluster, and faults overlap", .weight = 1, .has_arbiter = true,
+     .faults = FAULTS_ANY, .retained = 45, .leaving = 30, .moving = 15, .members = 25,
+     .impatient = 30, .meddling = 25},
     {"storm", "faults overlap, also on a majority", .weight = 3, .faults = FAULTS_ANY,
      .retained = 45, .leaving = 30, .moving = 15, .members = 25, .leaps = 10, .impatient = 30,
      .direct = 15, .meddling = 25},
@@ -131,6 +140,9 @@ static void cluster_draw(struct drawing *d, struct settings *s)
     s->world = d->world->name;
     s->node_count = d->world->faults == FAULTS_NONE ? DRAW_ONE_OF(d, uint32_t, 1, 3, 3)
                                                     : DRAW_ONE_OF(d, uint32_t, 3, 3, 3, 3, 3, 4, 5);
+    if (d->world->has_arbiter && s->node_count == 4)
+        s->node_count = 3;
+    s->server_count = s->node_count - d->world->has_arbiter;
     s->loop_count = DRAW_ONE_OF(d, uint32_t, 1, 1, 2, 2, 3);
     s->client_count = (uint32_t)rng_between(&d->rng, 2, CLIENT_MAX);
     s->node_delay = draw_scale(d, 50, 8 * USEC_MSEC);

@@ -26,6 +26,7 @@ struct world {
     uint32_t weight; /* among the worlds */
     enum fault_mix faults;
     bool is_threaded;               /* each node has three loops, which are preempted */
+    bool has_arbiter;               /* beside two servers, or four */
     enum action_kind lasting_fault; /* through each round, beside the others; 0: none */
     bool is_patient; /* its clients wait for each CONNACK, and end their connections in order */
 

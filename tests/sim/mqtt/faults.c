@@ -5,6 +5,9 @@
 #include "sim/mqtt/call.h"
 #include "sim/mqtt/simulation.h"
 
+#define ARBITER_DELAY_USEC (15 * USEC_MSEC) /* each way */
+#define ARBITER_DISK_USEC (30 * USEC_MSEC)
+
 enum scope { SCOPE_NODE, SCOPE_LINK, SCOPE_ALL };
 
 struct active {
@@ -80,6 +83,8 @@ static void path_derive(uint32_t from, uint32_t to)
     if (is_for_clients || from == to)
         return;
 
+    if (from >= play.settings->server_count || to >= play.settings->server_count)
+        path->delay += ARBITER_DELAY_USEC;
     path->jitter = play.settings->jitter_usec;
     list_each_item (f, &actives, struct active, link)
         if (is_on_path(f->action, from, to))
@@ -125,7 +130,7 @@ static bool ends_process(const struct action *a)
 static void host_derive(struct sys_host *host)
 {
     bool must_rest = false, is_drained = false;
-    host->disk_extra_usec = 0;
+    host->disk_extra_usec = host->index < play.settings->server_count ? 0 : ARBITER_DISK_USEC;
     list_each_item (f, &actives, struct active, link) {
         if (!(nodes_of(f->action) >> host->index & 1))
             continue;

@@ -185,11 +185,11 @@ static void conf_format(const struct settings *s, uint32_t node, struct buf *out
                "                   tokenFile = \"/etc/tokens\"; };\n",
                node + 1, API_PORT);
     if (s->node_count > 1)
-        buf_printf(
-            out,
-            "clusterConfig: { enable = true; env = \"simulated\"; host = \"10.0.0.%u\";\n"
-            "    insecure = true; seedEndpoints = [\"10.0.0.1:8899\", \"10.0.0.2:8899\"]; };\n",
-            node + 1);
+        buf_printf(out,
+                   "clusterConfig: { enable = true; env = \"simulated\"; host = \"10.0.0.%u\";\n"
+                   "    insecure = true; seedEndpoints = [\"10.0.0.1:8899\", \"10.0.0.2:8899\"];\n"
+                   "    arbiter = %s; };\n",
+                   node + 1, node < s->server_count ? "false" : "true");
 }
 
 void nodes_install(void)

@@ -87,7 +87,7 @@ static void round_play(const struct action *first, const struct action *end)
 
     /* Thousands of messages on one retained topic take a round trip each. */
     while (play.busy_at + SETTLE_USEC > sys_now()) {
-        if (sys_now() > quiet_at + BUSY_USEC_MAX)
+        if (sys_now() > usec_max(quiet_at, play.advanced_at) + BUSY_USEC_MAX)
             play_fail("the clients do not come to rest");
         sys_run_until(play.busy_at + SETTLE_USEC);
     }
@@ -101,7 +101,7 @@ usec_t simulation_run(const struct scenario *s, bool is_verbose)
         while (end < s->count && s->action[end].round == s->action[first].round)
             end++;
         round_play(s->action + first, s->action + end);
-        play_audit(s->action[first].round % s->settings.node_count, AUDIT_USEC);
+        play_audit(s->action[first].round % s->settings.server_count, AUDIT_USEC);
     }
 
     /* The nodes log their last drops. */

@@ -172,7 +172,7 @@ static void quiet_check(usec_t deadline, struct check_result *out)
 /* The cluster has its default settings, and no named queue. */
 static void settings_fit(struct settings *s, uint32_t node_count)
 {
-    s->node_count = node_count;
+    s->node_count = s->server_count = node_count;
     s->tiny_percent = 0;
     for (struct profile *p = s->client; p < s->client + s->client_count; p++)
         if (p->group && str_has_prefix(str_of(p->group), STR("$queue/"))) {

@@ -168,6 +168,7 @@ REQUESTS = [
     Request("GET /store/balancer/log"),
 
     Request("PUT /backup?backup_id=" + NO_ID),
+    Request("GET /backup/host?node_id=" + NOBODY, status=503),
     Request("PUT /backup/timed?period_seconds=86400"),
     Request("DELETE /backup/timed"),
     Request("GET /foundings"),

@@ -20,6 +20,7 @@ static void add_nodes(struct kv_loop *l, struct kv_balance_view *v)
             .is_draining = admin_state == CLUSTER_ADMIN_DRAIN ||
                            (m->flags & (CLUSTER_FLAGS_UNFIT | CLUSTER_FLAG_INDIRECT)),
             .is_chronic = is_live && (m->flags & CLUSTER_FLAG_CHRONIC),
+            .is_arbiter = m->flags & CLUSTER_FLAG_ARBITER,
             .is_removed = admin_state == CLUSTER_ADMIN_REMOVE,
             .dead_usec = cluster_is_lost(l->cluster_view, m) ? USEC_NEVER
                          : !is_live && now > m->since        ? now - m->since

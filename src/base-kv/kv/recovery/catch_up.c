@@ -11,6 +11,21 @@
 
 /* --- progress */
 
+/* A slow arbiter is always many entries behind a busy leader. So it counts only whether the arbiter has
+ * applied in time what was committed at an earlier check. */
+static bool is_prompt_arbiter(struct kv_replica *r, uint64_t commit, usec_t now)
+{
+    struct kv_loop *l = r->loop;
+    if (!cluster_member_has_flag(l->cluster_view, &l->kv->conf.node, CLUSTER_FLAG_ARBITER) ||
+        r->applied.index < r->recovery.goal_index)
+        return false;
+
+    bool is_prompt = r->recovery.goal_at != 0 && now < r->recovery.goal_at + BURST_USEC;
+    r->recovery.goal_index = commit;
+    r->recovery.goal_at = now;
+    return is_prompt && r->recovery.missing_room == 0;
+}
+
 static void count_replica(struct kv_replica *r, usec_t now, struct kv_catch_up *sum)
 {
     struct range_descriptor d;
@@ -28,7 +43,8 @@ static void count_replica(struct kv_replica *r, usec_t now, struct kv_catch_up *
         return;
     }
     uint64_t lag_max = r->recovery.missing_room > 0 ? 0 : KV_BEHIND_ENTRIES;
-    if (is_current || (lag <= lag_max && !kv_snapshot_receiver_is_running(r))) {
+    bool keeps_up = is_prompt_arbiter(r, commit, now) || lag <= lag_max;
+    if (is_current || (keeps_up && !kv_snapshot_receiver_is_running(r))) {
         r->recovery.behind_at = r->recovery.missing_room = 0;
         r->life.is_returning &= ++r->recovery.current_count < RETURN_CHECKS;
         return;

@@ -13,8 +13,10 @@ struct kv_recovery_replica {
     struct kv_snapshot_receiver *receiver; /* running or suspended */
     uint64_t sent_index, sent_bytes;       /* of the last one that was sent completely */
     usec_t sent_at;
-    uint64_t missing_room;  /* for the snapshot that was refused */
-    usec_t behind_at;       /* since then it is behind; 0: it is not */
+    uint64_t missing_room; /* for the snapshot that was refused */
+    usec_t behind_at;      /* since then it is behind; 0: it is not */
+    uint64_t goal_index;   /* an arbiter: the commit index at goal_at */
+    usec_t goal_at;
     unsigned current_count; /* checks at which it was not behind */
     struct {                /* refill.c, salvage.c */
         enum kv_remedy remedy;

@@ -107,6 +107,7 @@ void kv_replica_announce_leadership(struct kv_replica *r)
     if (leads) {
         atomic_fetch_add_explicit(&r->loop->count.leader_count, 1, memory_order_relaxed);
         kv_counter_add(&r->loop->count.elected_count, 1);
+        kv_replica_report(r, KV_EVENT_ELECTED);
         kv_replica_tick_soon(r);
     } else {
         atomic_fetch_sub_explicit(&r->loop->count.leader_count, 1, memory_order_relaxed);

@@ -100,6 +100,7 @@ enum kv_event {
     KV_EVENT_STALE = 16,     /* safe_time.ctx needs a read index */
     KV_EVENT_DEPOSED = 32,   /* it has a new role other than leader */
     KV_EVENT_BEHIND = 64,    /* snapshot_peers need a snapshot */
+    KV_EVENT_ELECTED = 128,  /* it leads, and has committed an entry of its term */
 };
 
 struct kv_replica {

@@ -10,13 +10,13 @@
  * 2. The time of a store is zero while a part of its key space has no ready replica here.
  * 3. A replica that stops being ready first resets the time of its loop, then its machine
  * changes.
- * 4. A sick node does not ask, because writes would wait for its lease. Its time is zero.
+ * 4. A sick node or an arbiter does not ask, because writes would wait for its lease. Its time is zero.
  * 5. Neither does a replica that hears no leader, such as a learner that can only send. */
 #include "kv/replica/replica_priv.h"
 
-static bool is_sick(const struct kv_loop *l)
+static bool is_slow(const struct kv_loop *l)
 {
-    return kv_node_is_sick(l->kv, l->index, &l->kv->conf.node);
+    return kv_node_is_slow(l->kv, l->index, &l->kv->conf.node);
 }
 
 /* True if the local replica has the range's current bounds. After a merge on other nodes, this node
@@ -39,7 +39,7 @@ static void update_loop_time(struct kv_home *h)
         oldest = at < oldest ? at : oldest;
     }
     if (oldest != UINT64_MAX &&
-        (is_sick(h->loop) || !kv_client_covers_all_keys(h->client, has_current_replica, NULL)))
+        (is_slow(h->loop) || !kv_client_covers_all_keys(h->client, has_current_replica, NULL)))
         oldest = 0;
     atomic_store_explicit(&h->safe_time.at, oldest, memory_order_release);
 }
@@ -48,7 +48,7 @@ static void update_loop_time(struct kv_home *h)
 static void request_read_index(struct kv_replica *r)
 {
     usec_t now = kv_loop_now(r->loop);
-    if (r->life.is_closed || !r->is_ready || r->range.frozen != 0 || is_sick(r->loop) ||
+    if (r->life.is_closed || !r->is_ready || r->range.frozen != 0 || is_slow(r->loop) ||
         !raft_in_leader_lease(&r->raft) ||
         (r->safe_time.ctx != 0 &&
          now < usec_add(r->safe_time.requested_at, CONTACT_RENEW_RETRY_USEC)))

@@ -32,9 +32,9 @@ struct kv_store *kv_store_of_name(const struct kv *kv, struct str name)
     return kv_store_of_hash(kv, kv_store_hash(name));
 }
 
-bool kv_node_is_sick(const struct kv *kv, unsigned loop, const struct uuid *node)
+bool kv_node_is_slow(const struct kv *kv, unsigned loop, const struct uuid *node)
 {
-    return cluster_member_has_flag(kv->loop[loop].cluster_view, node, CLUSTER_FLAG_SICK);
+    return cluster_member_has_flag(kv->loop[loop].cluster_view, node, CLUSTER_FLAGS_SLOW);
 }
 
 bool kv_node_is_live(const struct kv_loop *l, const struct uuid *node)

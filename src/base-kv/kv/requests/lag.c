@@ -5,6 +5,7 @@
  * notice a slow engine only when its queue is full, and then all of them would wait.
  *
  * The slowest healthy voter sets the pace. Otherwise it would fall behind until it needs a snapshot. */
+#include "cluster/admin_state.h"
 #include "kv/replica/peer_priv.h"
 #include "kv/requests/requests_priv.h"
 
@@ -25,10 +26,11 @@ void kv_lag_report(struct kv_replica *r, const struct uuid *leader)
     usec_t lag = own_lag(r);
     if (lag == 0 || !raft_config_is_voter(raft_config_get(&r->raft), r->id))
         return;
-    /* The quorum goes on without a disk that is full or hangs. */
+    /* The quorum goes on without a disk that is full or hangs, and without an arbiter while all servers work. */
     if (kv_store_disk(r->home->store) != KV_DISK_OK ||
         cluster_member_has_flag(r->loop->cluster_view, &r->loop->kv->conf.node,
-                                CLUSTER_FLAGS_UNFIT))
+                                CLUSTER_FLAGS_UNFIT) ||
+        cluster_is_spare_arbiter(r->loop->cluster_view, &r->loop->kv->conf.node))
         return;
     buf_put_varint(&body, lag);
     kv_peer_send(r->loop, leader, kv_shard(r->home->store, r->range_id), KV_WIRE_FRAME_LAG, r->tag,

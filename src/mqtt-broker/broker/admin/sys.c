@@ -253,7 +253,7 @@ static bool is_publishing_node(const struct cluster_view *cluster_view)
     const struct cluster_member *m;
     for (size_t i = 0; (m = cluster_member_at(cluster_view, i)); i++)
         if (m->state == CLUSTER_ST_ALIVE &&
-            (m->flags & (CLUSTER_FLAG_READY | CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_SICK)) ==
+            (m->flags & (CLUSTER_FLAG_READY | CLUSTER_FLAG_DRAINING | CLUSTER_FLAGS_SLOW)) ==
                 CLUSTER_FLAG_READY)
             return uuid_eq(&m->uuid, cluster_self(cluster_view));
     return false;

@@ -29,7 +29,7 @@ struct broker_intake_round {
 
 static bool is_in_service(const struct cluster_view *view, const struct cluster_member *m)
 {
-    uint32_t flags = m->flags & (CLUSTER_FLAG_READY | CLUSTER_FLAGS_UNFIT);
+    uint32_t flags = m->flags & (CLUSTER_FLAG_READY | CLUSTER_FLAGS_UNFIT | CLUSTER_FLAG_ARBITER);
     return flags == CLUSTER_FLAG_READY && cluster_is_live(view, &m->uuid, m->epoch);
 }
 

@@ -146,7 +146,7 @@ static bool gets_changes(const struct stores *s, const struct kv_route *r)
 {
     return r->is_local && r->is_ready && !r->is_excluded &&
            kv_disk_get(s->conf.kv) != KV_DISK_FULL &&
-           !kv_node_is_sick(s->conf.kv, s->accounts.client->loop, &s->conf.node);
+           !kv_node_is_slow(s->conf.kv, s->accounts.client->loop, &s->conf.node);
 }
 
 /* Returns the time until the next check. */

@@ -31,7 +31,8 @@ static void node_add(struct stores_places *p, const struct uuid *node, bool is_o
         return;
     }
     const struct cluster_member *m = cluster_member_find(view, node);
-    if (m == NULL || m->state != CLUSTER_ST_ALIVE || (m->flags & CLUSTER_FLAG_UNRESPONSIVE) ||
+    if (m == NULL || m->state != CLUSTER_ST_ALIVE ||
+        (m->flags & (CLUSTER_FLAG_UNRESPONSIVE | CLUSTER_FLAG_ARBITER)) ||
         uuid_eq(node, cluster_self(view)))
         return;
 

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 
 #include "base/mem.h"
+#include "cluster/admin_state.h"
 #include "cluster/cluster.h"
 #include "codec/cursor.h"
 #include "retain/retain.h"
@@ -303,7 +304,8 @@ static void memory_share(struct stores *s, struct cluster_view *view)
                         (row = cluster_row_next(view, CLUSTER_SPACE_NODE, STR(MEMORY_KEY), &at));) {
         struct codec_cursor in = codec_cursor_of(row->value);
         uint64_t other = codec_cursor_varint(&in);
-        if (!in.bad && !uuid_eq(&row->owner, &s->conf.node))
+        if (!in.bad && !uuid_eq(&row->owner, &s->conf.node) &&
+            !cluster_is_spare_arbiter(view, &row->owner))
             least = usec_min(least, other);
     }
     atomic_store_explicit(&s->footprints.others_room, least, memory_order_relaxed);

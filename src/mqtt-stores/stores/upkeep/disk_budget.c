@@ -10,11 +10,13 @@
  * 4. Other files may fill the disk of one node. The quorum continues without it.
  * 5. Kept messages do not count as used. The leaders delete them while they do not fit into the rest.
  * 6. Splits and moves leave a part of the budget free. If copies fill it later, it refuses messages too.
+ * 7. An arbiter has no budget. Its free space counts only while it stands in for a server.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/disk_budget.h"
 
 #include "base/mem.h"
+#include "cluster/admin_state.h"
 #include "cluster/cluster.h"
 #include "codec/cursor.h"
 #include "kv/disk.h"
@@ -120,6 +122,19 @@ static void tightest_add(struct tightest *t, const struct stores_disk_report *r)
     t->exhausted_count += r->is_exhausted;
 }
 
+/* The small budget of an arbiter would drop the messages of absent clients just when a server fails. */
+static void tightest_add_node(struct tightest *t, const struct cluster_view *view,
+                              const struct uuid *node, struct stores_disk_report report)
+{
+    if (cluster_member_has_flag(view, node, CLUSTER_FLAG_ARBITER)) {
+        report.max_bytes = 0;
+        report.keeps_too_much = false;
+    }
+    if (cluster_is_spare_arbiter(view, node))
+        report.room = UINT64_MAX;
+    tightest_add(t, &report);
+}
+
 /* A message for a fleet is stored in each range, so earlier splits multiply a backlog until the ranges
  * have merged. Meanwhile a full budget must not drop the messages of absent clients. */
 static bool is_short_by_copies(struct stores *s, const struct tightest *t)
@@ -153,12 +168,12 @@ static void limits_update(struct stores *s, const struct cluster_view *view)
 {
     const struct cluster_row *row;
     struct tightest t = {.max = UINT64_MAX, .left = UINT64_MAX, .room = UINT64_MAX};
-    tightest_add(&t, &s->disk.own);
+    tightest_add_node(&t, view, &s->conf.node, s->disk.own);
     for (size_t at = 0;
          view != NULL && (row = cluster_row_next(view, CLUSTER_SPACE_NODE, STR(ROW_KEY), &at));) {
         struct stores_disk_report report;
         if (report_decode(row->value, &report) && !uuid_eq(&row->owner, &s->conf.node))
-            tightest_add(&t, &report);
+            tightest_add_node(&t, view, &row->owner, report);
     }
     if (t.exhausted_count > (t.node_count >= QUORUM_NODES ? 1u : 0u))
         t.room = 0;

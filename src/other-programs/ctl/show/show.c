@@ -127,8 +127,9 @@ static void show_members(const struct codec_json *j, struct buf *out)
         const struct codec_json *n = codec_json_at(nodes, i);
         ctl_table_put(&t, text_of(n, "id"));
         put_host_port(&t, n);
-        ctl_table_printf(&t, "%.*s%s%s%s%s", STR_ARG(text_of(n, "state")),
+        ctl_table_printf(&t, "%.*s%s%s%s%s%s", STR_ARG(text_of(n, "state")),
                          codec_json_bool(GET(n, "ready")) ? ", ready" : "",
+                         codec_json_bool(GET(n, "arbiter")) ? ", arbiter" : "",
                          codec_json_bool(GET(n, "draining")) ? ", draining" : "",
                          codec_json_bool(GET(n, "degraded")) ? ", degraded" : "",
                          codec_json_bool(GET(n, "sick"))            ? ", sick"

@@ -195,8 +195,10 @@ static void put_node_row(struct ctl_table *t, const struct codec_json *status,
         ctl_table_put(t, STR("draining"));
     else if (state.n && !str_eq(state, STR("alive")))
         ctl_table_put(t, state);
+    else if (!codec_json_bool(GET(node, "ready")))
+        ctl_table_put(t, STR("not ready"));
     else
-        ctl_table_put(t, codec_json_bool(GET(node, "ready")) ? STR("ready") : STR("not ready"));
+        ctl_table_put(t, codec_json_bool(GET(node, "arbiter")) ? STR("arbiter") : STR("ready"));
     if (is_silent) {
         put_member_cells(t, status, member);
         return;

@@ -127,7 +127,7 @@ static void on_all_counted(void *arg)
 static bool is_in_service(const struct api *api, const struct uuid *node)
 {
     const struct cluster_member *m = cluster_member_find(api->conf.cluster_view, node);
-    uint32_t flags = CLUSTER_FLAG_READY | CLUSTER_FLAGS_UNFIT;
+    uint32_t flags = CLUSTER_FLAG_READY | CLUSTER_FLAGS_UNFIT | CLUSTER_FLAG_ARBITER;
     return m && (m->flags & flags) == CLUSTER_FLAG_READY;
 }
 

@@ -69,6 +69,8 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
     api_put_bool(b, "draining", flags & CLUSTER_FLAG_DRAINING);
     api_put_bool(b, "degraded", flags & CLUSTER_FLAG_DEGRADED);
     api_put_bool(b, "storageFailed", flags & CLUSTER_FLAG_STORAGE_FAILED);
+    if (m->flags & CLUSTER_FLAG_ARBITER)
+        api_put_bool(b, "arbiter", true);
     if (cluster_is_revoked(cluster_view, &m->uuid))
         api_put_bool(b, "revoked", true);
     if (cluster_admin_state_get(cluster_view, &m->uuid) == CLUSTER_ADMIN_REMOVE ||

@@ -212,6 +212,8 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_number(b, "dataFormat", c->data_format->in_use);
     if (api_is_format_held(api))
         api_put_waiting_features(api, "heldFeatures", b);
+    if (c->is_arbiter)
+        api_put_bool(b, "arbiter", true);
     put_readiness(c, b);
     put_alarms(api, b);
     api_put_local_addresses(api, b);
@@ -264,7 +266,7 @@ static bool should_yield_addresses(const struct cluster_view *v)
         return false;
     for (size_t i = 0; (m = cluster_member_at(v, i)); i++)
         if (m->state == CLUSTER_ST_ALIVE && (m->flags & CLUSTER_FLAG_READY) &&
-            !(m->flags & (CLUSTER_FLAG_INDIRECT | CLUSTER_FLAG_SICK)))
+            !(m->flags & (CLUSTER_FLAG_INDIRECT | CLUSTER_FLAGS_SLOW)))
             return true;
     return false;
 }
@@ -288,6 +290,8 @@ void api_ready(struct api_request *req)
     bool is_ready = text.n == 0;
     if (is_ready)
         buf_put_str(&text, STR("ready\n"));
+    if (is_ready && req->api->conf.is_arbiter)
+        buf_put_str(&text, STR("arbiter: this node takes no clients\n"));
     if (is_ready && should_yield_addresses(req->api->conf.cluster_view))
         buf_put_str(&text, STR("apart: another node reaches all nodes, and this one does not\n"));
     if (is_ready)

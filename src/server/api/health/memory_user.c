@@ -4,6 +4,7 @@
 #include "api/health/health_priv.h"
 #include "base/escape.h"
 #include "broker/broker.h"
+#include "cluster/admin_state.h"
 #include "broker/shortage.h"
 #include "codec/json.h"
 #include "stores/footprint.h"
@@ -132,6 +133,15 @@ void api_stored_state_alarm(const struct api *api, struct str node, struct alarm
     }
     if (largest == NULL)
         return;
+
+    if (cluster_is_spare_arbiter(api->conf.cluster_view, &api->conf.node)) {
+        struct alarm_values v = {
+            .node = node,
+            .name = STR("memory"),
+            .detail = STR("sessions, subscriptions and retained topics fill its memory")};
+        (void)alarm_raise(alarms, ALARM_ARBITER_TOO_SMALL, &v);
+        return;
+    }
 
     struct alarm_values v = {
         .node = node, .name = largest->name.view, .count = largest_bytes >> 20};

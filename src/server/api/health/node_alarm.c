@@ -13,6 +13,7 @@
 #define GET(j, key) codec_json_get(j, key)
 #define DISK_LOW_PERCENT 10u
 #define MEMORY_HIGH_PERCENT 90u
+#define ARBITER_DISK_PERCENT 75u
 #define CLOCK_SKEW_MS_MAX 2000u /* only people and certificates depend on these clocks */
 
 static uint64_t number_of(const struct codec_json *facts, const char *key)
@@ -38,6 +39,21 @@ static void room_alarms(struct api_status *s, const struct codec_json *facts, st
         raise_in_mib(s, ALARM_MEMORY_AT_LIMIT, id, used, limit);
 
     api_memory_user_alarms(&s->alarms, facts, id);
+}
+
+/* The disk of an arbiter does not limit the queues, so they can outgrow it. */
+static void arbiter_disk_alarm(struct api_status *s, const struct codec_json *facts, struct str id)
+{
+    uint64_t used = number_of(facts, "queueDiskBytes"), max = number_of(facts, "queueDiskMaxBytes");
+    if (max == 0 || used < max / 100 * ARBITER_DISK_PERCENT)
+        return;
+
+    char detail[128];
+    snprintf(detail, sizeof detail, "the queues take %llu MiB, and its disk budget has %llu MiB",
+             (unsigned long long)(used >> 20), (unsigned long long)(max >> 20));
+    (void)alarm_raise(
+        &s->alarms, ALARM_ARBITER_TOO_SMALL,
+        &(struct alarm_values){.node = id, .name = STR("disk"), .detail = str_of(detail)});
 }
 
 /* Warns once if nodes differ in durability.  A quorum may contain any node, so acknowledgements
@@ -144,7 +160,6 @@ static void drain_alarm(struct api_status *s, const struct codec_json *facts, st
     snprintf(detail, sizeof detail, "%llu clients, %llu leaderships, %llu replicas are on it",
              clients, leaders, replicas);
 
-    s->out_of_service_count++;
     struct alarm_values v = {
         .node = id, .detail = str_of(detail), .advice = STR("the node is empty: stop it")};
     if (clients + leaders + replicas > 0)
@@ -155,15 +170,23 @@ static void drain_alarm(struct api_status *s, const struct codec_json *facts, st
 void api_node_alarms_add(struct api_status *s, const struct codec_json *facts, struct str id)
 {
     alarm_json_read_list(GET(facts, "ownAlarms"), &s->of_nodes);
-    if (codec_json_bool(GET(facts, "outOfService")))
+    bool is_out_of_service = codec_json_bool(GET(facts, "outOfService"));
+    if (is_out_of_service)
         drain_alarm(s, facts, id);
+
+    if (codec_json_bool(GET(facts, "arbiter"))) {
+        arbiter_disk_alarm(s, facts, id);
+    } else {
+        s->server_count++;
+        s->out_of_service_count += is_out_of_service;
+        api_disk_node_compare(&s->fullest_node, facts, id.p);
+        auth_files_alarm(s, facts, id);
+    }
 
     room_alarms(s, facts, id);
     durability_alarm(s, facts, id);
     clock_alarm(s, facts, id);
-    auth_files_alarm(s, facts, id);
     token_settings_alarm(s, facts, id);
-    api_disk_node_compare(&s->fullest_node, facts, id.p);
     api_failing_add(&s->failing, facts);
 }
 
@@ -182,7 +205,7 @@ void api_node_alarms_end(struct api_status *s)
             (void)alarm_list_add(&s->alarms, s->of_nodes.alarm[i]);
 
     /* Clients find closed ports then, so no node sees them fail. */
-    if (s->out_of_service_count > 0 && s->out_of_service_count == s->answer_count &&
+    if (s->out_of_service_count > 0 && s->out_of_service_count == s->server_count &&
         !s->has_silent_node && !api_status_is_isolated(s))
         (void)alarm_raise(&s->alarms, ALARM_ALL_OUT_OF_SERVICE, NULL);
 }

@@ -43,8 +43,8 @@ struct api_status {
     bool lacks_most_answers; /* set at the end */
 
     /* node_alarm.c */
-    struct alarm_list of_nodes; /* those that they have raised about themselves */
-    size_t out_of_service_count;
+    struct alarm_list of_nodes;                /* those that they have raised about themselves */
+    size_t server_count, out_of_service_count; /* of those that have answered, without arbiters */
     struct api_failing failing;
     struct api_disk_node fullest_node;
     struct {

@@ -34,7 +34,8 @@ bool api_range_needs_vote(const struct kv_range_status *r, const struct uuid *no
 void api_stop_count_node(struct api_status *s, const struct uuid *node,
                          const struct codec_json *facts)
 {
-    if (!codec_json_bool(codec_json_get(facts, "ready")))
+    if (!codec_json_bool(codec_json_get(facts, "ready")) ||
+        codec_json_bool(codec_json_get(facts, "arbiter")))
         return;
     s->ready_count++;
     s->is_stopping_ready |= uuid_is_zero(&s->stopping) || uuid_eq(node, &s->stopping);
@@ -53,7 +54,7 @@ static void put_reasons(const struct api_status *s, struct str node, struct buf 
                    s->endangered_count);
 
     /* The others were drained and forgotten.  They still vote, so no range objects. */
-    if (text->n == 0 && s->answer_count > 1 && s->ready_count == 1 && s->is_stopping_ready)
+    if (text->n == 0 && s->server_count > 1 && s->ready_count == 1 && s->is_stopping_ready)
         buf_put_str(text,
                     STR("only one node takes clients: the others are drained or not ready\n"));
 }

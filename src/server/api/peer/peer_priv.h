@@ -27,6 +27,7 @@ enum api_peer_op {
     API_PEER_MOVE,        /* broker_move; reference has the targets */
     API_PEER_CONNECTORS,  /* the reports of bilrost-connect; `version` begins a test of `topic` */
     API_PEER_DAMAGE,      /* scrub and salvage; `version` has the actions of health/damage.c */
+    API_PEER_HOST_FILES,  /* `text` has them; `code` is an errno */
     API_PEER_OP_END,
 };
 
@@ -101,4 +102,5 @@ void api_peer_job_end_json(struct api_peer_job *job, struct buf *json);
 /* The later parts answer the requests. */
 api_peer_serve_fn api_serve_list, api_serve_kill, api_serve_sub, api_serve_facts, api_serve_trace,
     api_serve_restore, api_serve_top, api_serve_failures, api_serve_tenants, api_serve_history,
-    api_serve_drops, api_serve_tenant_wait, api_serve_move, api_serve_connectors, api_serve_damage;
+    api_serve_drops, api_serve_tenant_wait, api_serve_move, api_serve_connectors, api_serve_damage,
+    api_serve_host_files;

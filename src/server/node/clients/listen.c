@@ -276,6 +276,9 @@ static int listener_open(struct node *n, const struct node_conf *c,
                          const struct node_conf_listener *l, struct node_listener *entry,
                          const struct node_params *params, char error[NODE_ERROR_MAX])
 {
+    if (n->conf->cluster_arbiter)
+        return 0;
+
     struct net_cidr range[PROXY_RANGES_MAX];
     struct broker_listen_conf conf = {
         .name = l->name[0] ? l->name : l->kind,

@@ -526,8 +526,14 @@ static void check_cluster(struct node_conf *c)
         node_conf_error(c, node_conf_origin(c, "bootstrap"),
                         "bootstrap = false needs clusterConfig.enable: without a cluster, no "
                         "other node can found the stores");
+    if (!c->cluster_enable && c->cluster_arbiter)
+        node_conf_error(c, node_conf_origin(c, "clusterConfig.arbiter"),
+                        "clusterConfig.arbiter needs clusterConfig.enable");
     if (!c->cluster_enable)
         return;
+    if (c->cluster_arbiter && c->cluster_addresses[0])
+        node_conf_error(c, node_conf_origin(c, "clusterConfig.virtualAddresses"),
+                        "an arbiter takes no clients: remove clusterConfig.virtualAddresses");
     if (!c->cluster_env[0] || strlen(c->cluster_env) > 63)
         node_conf_error(c, node_conf_origin(c, "clusterConfig.env"),
                         "clusterConfig.env needs a name of 1 to 63 characters");

@@ -328,6 +328,8 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
         store_secrets(n, &s);
         r = cluster_create(n, &s.conf, error);
     }
+    if (r == 0)
+        node_cluster_announce_role(n);
     buf_deinit(&labels);
     mem_free(path);
     cluster_settings_close(&s);
@@ -401,6 +403,15 @@ void node_cluster_reload_finish(struct node *n, const struct node_reloading *job
         cluster_labels_set(n->cluster, buf_str(&labels));
         buf_deinit(&labels);
     }
+}
+
+/* A node of 0.3.0 would ignore the flag. It would choose other registrars, and hand leaderships back. */
+void node_cluster_announce_role(struct node *n)
+{
+    bool is_due =
+        n->conf->cluster_arbiter && format_can(n->format.state.recorded, FORMAT_CAN_ARBITER);
+    if (is_due && !cluster_member_has_flag(n->cluster_view[0], &n->uuid, CLUSTER_FLAG_ARBITER))
+        cluster_flags_set(n->cluster_view[0], CLUSTER_FLAG_ARBITER, /*clear=*/0);
 }
 
 void node_cluster_announce_ready(struct node *n)

@@ -83,6 +83,7 @@ must_use int node_cluster_survey(const struct node_conf *c, struct cluster_surve
 /* On the reader: loads the gossip keys and the certificates. */
 must_use int node_cluster_reload_prepare(const struct node *n, struct node_reloading *job);
 void node_cluster_reload_finish(struct node *n, const struct node_reloading *job, bool is_applied);
+void node_cluster_announce_role(struct node *n);
 void node_cluster_announce_ready(struct node *n); /* the node serves clients */
 /* Reports once that all ranges of this node serve, so a quorum is reachable. */
 void node_cluster_announce_serving(struct node *n);

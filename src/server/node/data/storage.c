@@ -17,14 +17,17 @@ static bool is_returning(const struct kv_catch_up *c)
     return c->returning_count + c->deleted_count > 0;
 }
 
-static enum alarm_kind progress_kind(const struct kv_catch_up *c)
+static enum alarm_kind progress_kind(const struct node *n, const struct kv_catch_up *c)
 {
     if (c->missing_room > 0)
         return is_returning(c) ? ALARM_NODE_CANNOT_RETURN : ALARM_NODE_STAYS_BEHIND;
-    return is_returning(c) ? ALARM_NODE_RETURNING : ALARM_NODE_BEHIND;
+    if (is_returning(c))
+        return ALARM_NODE_RETURNING;
+    return n->conf->cluster_arbiter ? ALARM_ARBITER_BEHIND : ALARM_NODE_BEHIND;
 }
 
-static const struct alarm *raise_progress(const struct kv_catch_up *c, struct alarm_list *out)
+static const struct alarm *raise_progress(const struct node *n, const struct kv_catch_up *c,
+                                          struct alarm_list *out)
 {
     struct buf detail = {0};
     if (c->missing_room == 0 && c->range_count == 0)
@@ -39,7 +42,7 @@ static const struct alarm *raise_progress(const struct kv_catch_up *c, struct al
                    (unsigned long long)(c->snapshot_bytes >> 20));
 
     struct alarm_values v = {.count = (c->missing_room >> 20) + 1, .detail = buf_str(&detail)};
-    const struct alarm *a = alarm_raise(out, progress_kind(c), &v);
+    const struct alarm *a = alarm_raise(out, progress_kind(n, c), &v);
     buf_deinit(&detail);
     return a;
 }
@@ -50,7 +53,7 @@ void node_storage_readiness_alarms(const struct node *n, struct alarm_list *out)
     if (n->storage.disk == KV_DISK_HALTED)
         (void)alarm_raise(out, ALARM_DAMAGED_STORE, NULL);
     if (is_returning(&c))
-        (void)raise_progress(&c, out);
+        (void)raise_progress(n, &c, out);
 }
 
 static void raise_damage(const struct node *n, struct alarm_list *out)
@@ -83,7 +86,7 @@ void node_storage_alarms(const struct node *n, struct alarm_list *out)
     struct kv_catch_up c = kv_catch_up_get(n->kv);
     if (is_behind(&c) && !is_returning(&c) &&
         (!health_is_sick(health) || health->verdict.is_recovering))
-        (void)raise_progress(&c, out);
+        (void)raise_progress(n, &c, out);
 }
 
 struct engine_monitor_space node_storage_space(const struct node *n)
@@ -121,8 +124,9 @@ static void catch_up_update(struct node *n, usec_t now)
     if (n->storage.progress_at == 0)
         must(cluster_row_put(n->cluster_view[0], CLUSTER_SPACE_NODE, ROW_KEY, STR("1")));
     n->storage.progress_at = now + PROGRESS_USEC;
-    log_line(n->log, LOG_LEVEL_NOTICE, "node.catch_up", "this node is %.*s",
-             STR_ARG(raise_progress(&c, &progress)->line));
+    const struct alarm *a = raise_progress(n, &c, &progress);
+    log_line(n->log, LOG_LEVEL_NOTICE, "node.catch_up", "%s%.*s",
+             a->kind == ALARM_ARBITER_BEHIND ? "" : "this node is ", STR_ARG(a->line));
     alarm_list_deinit(&progress);
 }
 

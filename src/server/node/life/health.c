@@ -162,6 +162,7 @@ static void on_health_timer(void *arg, usec_t now)
     node_address_publish(n);
     node_usage_update(n, now);
     node_format_update(n, now);
+    node_cluster_announce_role(n);
     node_upgraded_update(n);
     node_founding_update(n);
     node_founders_update(n, now);

@@ -36,6 +36,7 @@ static void measure(void *arg, struct health_sample *out)
         n->storage.disk != KV_DISK_OK || kv_damage_get(n->kv, NULL) != KV_REMEDY_NONE;
     if (n->cluster_view)
         cluster_stats_get(n->cluster_view[0], &gossip);
+    out->is_arbiter = n->conf->cluster_arbiter;
     out->has_indirect_peer = gossip.indirect_count > 0;
 }
 

@@ -207,6 +207,34 @@ START_TEST(draining_node_transfers_its_leaders)
 }
 END_TEST
 
+static unsigned led_count(const struct model *m, unsigned node)
+{
+    unsigned count = 0;
+    for (size_t i = 0; i < m->ranges; i++)
+        count += uuid_eq(&m->range[i].leader, &m->node[node].node);
+    return count;
+}
+
+START_TEST(arbiter_leads_only_if_no_server_can)
+{
+    struct model m;
+    model_init(&m, 3, 6);
+    m.node[2].is_arbiter = true;
+    model_settle(&m, 100);
+    ck_assert_uint_eq(model_voters(&m.range[0]), 3);
+    ck_assert_uint_eq(led_count(&m, 0), 3);
+    ck_assert_uint_eq(led_count(&m, 1), 3);
+
+    m.node[0].is_draining = true;
+    model_settle(&m, 20);
+    ck_assert_uint_eq(led_count(&m, 1), 6);
+
+    m.node[1].is_draining = true;
+    model_settle(&m, 20);
+    ck_assert_uint_eq(led_count(&m, 2), 6);
+}
+END_TEST
+
 START_TEST(last_voter_moves_off_a_removed_node)
 {
     struct model m;
@@ -457,6 +485,7 @@ Suite *suite_balance(void)
     tcase_add_loop_test(t, silent_voter_stays_until_another_node_votes, 0, 2);
     tcase_add_loop_test(t, silent_voter_without_a_replacement_costs_no_copy, 0, 2);
     tcase_add_test(t, draining_node_transfers_its_leaders);
+    tcase_add_test(t, arbiter_leads_only_if_no_server_can);
     tcase_add_test(t, last_voter_moves_off_a_removed_node);
     tcase_add_test(t, dead_node_does_not_reduce_the_voter_count);
     tcase_add_loop_test(t, chronic_node_keeps_only_votes_that_no_other_can_take, 0, 12);

@@ -103,6 +103,7 @@ static struct health_member member_of(unsigned from, unsigned k)
                                   .is_serving = !is_sick(k),
                                   .is_unresponsive = node[k].health.verdict.is_unresponsive,
                                   .is_apart = node[k].health.verdict.is_apart,
+                                  .is_arbiter = node[k].sample.is_arbiter,
                                   .alive_at = alive_at[from][k]};
 }
 

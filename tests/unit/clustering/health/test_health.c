@@ -438,6 +438,42 @@ START_TEST(report_has_a_fixed_format_that_can_grow)
 }
 END_TEST
 
+/* --- two servers and an arbiter */
+
+static void start_with_arbiter(void)
+{
+    start(0);
+    ck_assert_uint_eq(node_count, 3);
+    node[2].sample.is_arbiter = true;
+    node[2].sync_usec = 3 * SEC;
+    links_set(2, 0, 15 * MS);
+    assert_nobody_sick_for(100 * SEC);
+}
+
+START_TEST(arbiter_is_sick_only_if_its_disk_is_stuck)
+{
+    start_with_arbiter();
+    ck_assert(!node[2].health.verdict.is_disk_slow);
+
+    node[2].sync_usec = HANGS;
+    ck_assert_uint_le(time_until(2, true), 14 * SEC);
+    assert_only_sick(2, HEALTH_DISK_HANGS);
+}
+END_TEST
+
+START_TEST(slow_server_is_found_beside_a_slower_arbiter)
+{
+    start_with_arbiter();
+    node[0].sync_usec = 300 * MS;
+    ck_assert_uint_le(time_until(0, true), 7 * SEC);
+    assert_only_sick(0, HEALTH_DISK_SLOW);
+
+    /* Its clients have no other place now. */
+    node[1].is_dead = true;
+    ck_assert_uint_le(time_until(0, false), 15 * SEC);
+}
+END_TEST
+
 Suite *unit_suites(int i)
 {
     if (i > 0)
@@ -459,6 +495,8 @@ Suite *unit_suites(int i)
     tcase_add_loop_test(t, frozen_node_breaks_no_link, 0, SIZES);
     tcase_add_loop_test(t, stuck_loop_is_unresponsive_only_if_it_lasts, 0, SIZES);
     tcase_add_loop_test(t, process_that_keeps_pausing_is_found, 0, SIZES);
+    tcase_add_test(t, arbiter_is_sick_only_if_its_disk_is_stuck);
+    tcase_add_test(t, slow_server_is_found_beside_a_slower_arbiter);
     tcase_add_test(t, two_of_five_nodes_are_sick);
     tcase_add_test(t, sickness_outlasts_the_death_of_a_peer_and_becomes_chronic);
     tcase_add_test(t, links_that_are_slow_again_at_once_are_found_sooner);
