@@ -200,8 +200,10 @@ void api_address_alarms(const struct cluster_view *v, const struct codec_json *n
     for (size_t at = 0; address_next(v, &at, &a);) {
         struct address_check c = {v, nodes, a.address, alarms};
         holder_alarm(&c);
-        for (size_t i = 0; i < codec_json_count(nodes); i++)
-            if (GET(codec_json_at(nodes, i), "virtualAddresses"))
-                standby_alarm(&c, codec_json_at(nodes, i));
+        for (size_t i = 0; i < codec_json_count(nodes); i++) {
+            const struct codec_json *node = codec_json_at(nodes, i);
+            if (GET(node, "virtualAddresses") && !codec_json_bool(GET(node, "arbiter")))
+                standby_alarm(&c, node);
+        }
     }
 }
