@@ -506,7 +506,7 @@ struct stores_exchange {
 bool stores_exchange_member(struct str assigned, uint64_t group, struct stores_receiver *out);
 struct stores_packet {
     uint16_t id;
-    uint32_t content; /* as in struct inbox_packet */
+    uint32_t content;            /* as in struct inbox_packet */
     struct stores_writer writer; /* of a retained message */
     usec_t patience;             /* kv_proposal.patience */
 };

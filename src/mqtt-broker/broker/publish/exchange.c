@@ -186,9 +186,8 @@ static void on_received(void *arg, const struct stores_exchange *exchange)
 void broker_exchange_begin(struct broker_waiting *w, uint16_t packet_id)
 {
     struct stores_session s = broker_inbox_of(w->conn);
-    struct stores_packet packet = {.id = packet_id,
-                                   .content = w->content,
-                                   .patience = broker_admission_commit_patience(w)};
+    struct stores_packet packet = {
+        .id = packet_id, .content = w->content, .patience = broker_admission_commit_patience(w)};
     if (w->is_retain)
         packet.writer = broker_retain_writer_of(w);
 
