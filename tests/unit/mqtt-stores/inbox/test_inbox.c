@@ -245,18 +245,15 @@ START_TEST(known_packet_identifier_with_other_content_begins_a_new_exchange)
 {
     static const struct {
         uint32_t content;
-        bool is_dup;
         uint64_t exchange;
-    } steps[] = {{7, true, 1}, {7, false, 1}, {0, false, 1},
-                 {9, true, 1}, {9, false, 2}, {9, false, 2}};
+    } steps[] = {{7, 1}, {7, 1}, {0, 1}, {9, 2}, {9, 2}};
     struct fixture w;
     fixture_open(&w);
     struct inbox_attach a = attach_of("c", 1);
     struct inbox_ref ref = attach(&w, &a);
     for (size_t i = 0; i < countof(steps); i++) {
         inbox_command_receive(&w.command, &ref,
-                              &(struct inbox_packet){
-                                  .id = 1, .content = steps[i].content, .is_dup = steps[i].is_dup});
+                              &(struct inbox_packet){.id = 1, .content = steps[i].content});
         ck_assert_uint_eq(apply(&w), INBOX_OK);
         ck_assert_uint_eq(w.reply.exchange, steps[i].exchange);
         ck_assert_uint_eq(w.reply.floor, steps[i].exchange);
