@@ -24,6 +24,7 @@
 #include "broker/client/sick_priv.h"
 #include "broker/client/subscribe_request_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
+#include "broker/deliver/loop_link_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/retained_priv.h"
 #include "broker/publish/admission_priv.h"
@@ -799,6 +800,12 @@ void broker_subscribe_stop(struct broker_loop *l)
     broker_ended_subs_stop(l);
 }
 
+static void on_incoming_delivered(struct broker_loop *l, void *request)
+{
+    (void)l;
+    start_filters(request);
+}
+
 static void unsubscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
 {
     struct broker_conn *c = s->conn;
@@ -809,7 +816,13 @@ static void unsubscribe_all(struct subscribe_request *s, const struct session_su
         if (!s->item[i].is_admitted)
             subscribe_filter_done(s, i, in->sub[i].reason);
     }
-    start_filters(s);
+
+    /* A publisher on another loop has its PUBACK while the message is still on its way here. A later
+     * UNSUBSCRIBE must not overtake it. A persistent session has it in its queue by then. */
+    if (session_is_persistent(c->session))
+        start_filters(s);
+    else
+        broker_loop_link_await_incoming(c->loop, on_incoming_delivered, s);
 }
 
 void broker_unsubscribe(struct broker_conn *c, const struct session_subscribe *in)

@@ -227,7 +227,7 @@ void broker_loop_link_flush(struct broker_loop *l)
 /* A marker follows the batches to each loop that has some, and returns. */
 struct await {
     struct broker_loop *loop;
-    void (*done)(struct broker_loop *l, void *arg);
+    broker_loop_link_done *done;
     void *arg;
     unsigned markers_left;
     struct marker {
@@ -265,6 +265,14 @@ static void on_marker(struct net_loop *here, struct net_message *message)
                        &marker->link);
 }
 
+/* The marker follows the batches of this loop to the one that waits for them. */
+static void on_marker_at_sender(struct net_loop *here, struct net_message *message)
+{
+    const struct broker_loop *to = container_of(message, struct marker, message)->await->loop;
+    broker_loop_link_flush(&to->broker->loop[net_loop_index(here)]);
+    net_loop_post(here, to->net, message, on_marker);
+}
+
 bool broker_loop_link_has_pending(const struct broker_loop *l)
 {
     const struct broker *b = l->broker;
@@ -274,20 +282,40 @@ bool broker_loop_link_has_pending(const struct broker_loop *l)
     return false;
 }
 
-void broker_loop_link_await(struct broker_loop *l, void (*done)(struct broker_loop *l, void *arg),
-                            void *arg)
+static struct await *await_new(struct broker_loop *l, broker_loop_link_done *done, void *arg)
+{
+    struct await *a = mem_new(sizeof *a + l->broker->loop_count * sizeof *a->marker);
+    *a = (struct await){.loop = l, .done = done, .arg = arg};
+    return a;
+}
+
+static struct net_message *marker_begin(struct await *a, unsigned loop)
+{
+    a->markers_left++;
+    a->marker[loop].await = a;
+    return &a->marker[loop].message;
+}
+
+void broker_loop_link_await(struct broker_loop *l, broker_loop_link_done *done, void *arg)
 {
     const struct broker *b = l->broker;
-    struct await *a = mem_new(sizeof *a + b->loop_count * sizeof *a->marker);
-    *a = (struct await){.loop = l, .done = done, .arg = arg};
+    struct await *a = await_new(l, done, arg);
     for (unsigned i = 0; i < b->loop_count && !b->is_stopping; i++) {
         if (atomic_load(&b->loop[i].deliver.loop_link.pending_bytes[l->index]) == 0)
             continue;
         broker_loop_link_flush(l);
-        a->markers_left++;
-        a->marker[i].await = a;
-        net_loop_post(l->net, b->loop[i].net, &a->marker[i].message, on_marker);
+        net_loop_post(l->net, b->loop[i].net, marker_begin(a, i), on_marker);
     }
+    await_end_if_complete(a);
+}
+
+void broker_loop_link_await_incoming(struct broker_loop *l, broker_loop_link_done *done, void *arg)
+{
+    const struct broker *b = l->broker;
+    struct await *a = await_new(l, done, arg);
+    for (unsigned i = 0; i < b->loop_count && !b->is_stopping; i++)
+        if (atomic_load(&l->deliver.loop_link.pending_bytes[i]) > 0)
+            net_loop_post(l->net, b->loop[i].net, marker_begin(a, i), on_marker_at_sender);
     await_end_if_complete(a);
 }
 

@@ -55,7 +55,11 @@ bool broker_loop_link_has_pending(const struct broker_loop *l);
 /* Hands the batches over at the end of the turn. */
 void broker_loop_link_flush(struct broker_loop *l);
 
+typedef void broker_loop_link_done(struct broker_loop *l, void *arg);
+
 /* Calls done on l, possibly at once, when the other loops have delivered all messages of l. A loop
  * reads its sockets first, so a later message from there can overtake them until then. */
-void broker_loop_link_await(struct broker_loop *l, void (*done)(struct broker_loop *l, void *arg),
-                            void *arg);
+void broker_loop_link_await(struct broker_loop *l, broker_loop_link_done *done, void *arg);
+
+/* The same for the messages that are on their way to l. */
+void broker_loop_link_await_incoming(struct broker_loop *l, broker_loop_link_done *done, void *arg);
