@@ -46,15 +46,20 @@ usec_t contact_sent_at(struct contact *c, usec_t opened_at, usec_t now, bool *ou
 }
 
 /* A period begins up to a check and a lease after the real absence. */
+static bool is_long_enough_for_death(usec_t began_at, usec_t ended_at)
+{
+    return usec_until(began_at, ended_at) > CONTACT_SUSPICION_USEC - CONTACT_TAKEOVER_USEC;
+}
+
+/* cut_off joins two changes of leader that are seconds apart, so its length says nothing here. */
 bool contact_may_have_seemed_dead(struct contact *c, usec_t opened_at, usec_t now)
 {
-    bool has_hung = false;
-    if (contact_sent_at(c, opened_at, now, &has_hung) == 0)
-        return false;
-
-    struct contact_period away = has_hung ? c->hang : c->cut_off;
-    usec_t length = usec_until(away.began_at, away.ended_at != 0 ? away.ended_at : now);
-    return length > CONTACT_SUSPICION_USEC - CONTACT_TAKEOVER_USEC;
+    if (contact_detect_hang(c, opened_at, now) &&
+        is_long_enough_for_death(c->hang.began_at, c->hang.ended_at))
+        return true;
+    if (c->cut_off.ended_at == 0 && is_long_enough_for_death(c->contact_at, now))
+        return true;
+    return opened_at < c->long_cut_ended_at && is_recent(c->long_cut_ended_at, now);
 }
 
 bool contact_is_view_reliable(const struct contact *c, usec_t now)
@@ -126,6 +131,8 @@ static usec_t on_check(struct contact *c, const struct contact_event *ev)
         c->timeouts_until = usec_add(now, CONTACT_GOSSIP_USEC);
     if (!has_contact && c->cut_off.ended_at != 0 && !is_recent(c->cut_off.ended_at, now))
         c->cut_off.began_at = c->contact_at; /* otherwise the recent period continues */
+    if (has_contact && c->cut_off.ended_at == 0 && is_long_enough_for_death(c->contact_at, now))
+        c->long_cut_ended_at = now;
     if (!has_contact || c->cut_off.ended_at == 0)
         c->cut_off.ended_at = has_contact ? now : 0;
     if (usec_until(c->checked_at, now) > CONTACT_GIVE_UP_USEC)

@@ -45,7 +45,8 @@ struct contact {
     bool has_given_up;             /* the failure has lasted so long that it serves no client */
     usec_t unresponsive_at;        /* the last check that found this node unresponsive; or 0 */
     struct contact_period hang, cut_off; /* the last ones; cut_off.ended_at is 0 while it lasts */
-    usec_t timeouts_until;               /* a hang explains the timeouts before this time */
+    usec_t long_cut_ended_at; /* contact has returned after a gap that may have seemed a death */
+    usec_t timeouts_until;    /* a hang explains the timeouts before this time */
     usec_t rejoined_at; /* contact came back, and others may have taken this node for dead; or 0 */
     usec_t skipped_at;  /* the same, or they may have stopped waiting for it, as it was silent */
     uint64_t processes_hash, last_end_at; /* as they were before that */

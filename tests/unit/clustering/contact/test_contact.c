@@ -152,6 +152,16 @@ START_TEST(only_a_long_absence_may_have_seemed_a_death)
 }
 END_TEST
 
+START_TEST(short_gaps_do_not_add_up_to_a_death)
+{
+    for (int i = 0; i < 3; i++) {
+        cut_off(SEC);
+        run(5 * SEC);
+    }
+    ck_assert(!contact_may_have_seemed_dead(&c, OLD, seen.now));
+}
+END_TEST
+
 /* The process continues for two seconds between the hangs, and does not read everything. */
 START_TEST(packets_read_after_several_hangs_count_from_the_first)
 {
@@ -475,6 +485,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, node_without_a_cluster_has_no_hangs);
     tcase_add_test(t, hang_counts_from_the_time_of_a_takeover);
     tcase_add_loop_test(t, only_a_long_absence_may_have_seemed_a_death, 0, 2);
+    tcase_add_test(t, short_gaps_do_not_add_up_to_a_death);
     tcase_add_test(t, packets_read_after_several_hangs_count_from_the_first);
     tcase_add_test(t, second_hang_is_noticed_although_no_check_has_followed_the_first);
     tcase_add_test(t, silence_that_releases_publishers_is_taken_once);
