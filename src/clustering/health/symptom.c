@@ -115,7 +115,7 @@ static bool must_yield_for_link(const struct health *h, const struct health_peer
         return false;
 
     /* A delay of all links of p that is near the threshold makes only some of them late. */
-    if (p->report.other_rtt_min >= h->threshold && p->report.other_rtt_min >= p->rtt / 2)
+    if (p->report.other_rtt_min >= usec_max(h->threshold, p->rtt) / 2)
         return false;
 
     return own.other_late_max >= ONE_LINK_LATE_MIN ||
