@@ -45,6 +45,8 @@ static void connection_end(struct sim_client *c, const char *name, enum sys_clos
         sys_socket_close(c->socket, how);
     }
     exchanges_drop_acks(c);
+    if (c->has_clean_session) /* MQTT-3.1.2-6: a later session must not use its state */
+        exchanges_forget_received(c);
     c->in.n = 0;
     c->send_window = c->ping_count = 0;
     c->dawdles_until = 0;
@@ -156,6 +158,7 @@ static void connect_send(struct sim_client *c)
                                 .size = WILL_BYTES};
 
     c->connection = ++play.connection_count;
+    c->has_clean_session = connect.expiry == 0;
     client_record(c, connect);
     if (p->has_will) {
         will.message = ++play.message_count;

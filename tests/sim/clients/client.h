@@ -28,6 +28,7 @@ struct sim_client {
     uint32_t send_window;
     bool wants_connection;
     bool wants_clean_start; /* until a CONNACK has confirmed it */
+    bool has_clean_session; /* which ends with the connection */
     bool has_pinged;        /* since the last packet of the node */
     uint32_t ping_count;    /* without an answer */
 

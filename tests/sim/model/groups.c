@@ -230,6 +230,21 @@ static bool may_have_had_qos(const struct delivery *d, usec_t from)
     return false;
 }
 
+/* QUEUES, "Named queues": "After `queue set`, a clean session counts only when it reads again." */
+static bool may_have_only_dismissed_readers(const struct model *m, const struct group *g, usec_t at)
+{
+    struct span when = {usec_until(MODEL_PROMPT_USEC, at), at};
+    array_each (sub, g->members)
+        if (sub->line->qos > 0 && is_persistent(sub->connection) &&
+            sub->certain.from <= when.from && sub->certain.until >= at)
+            return false;
+
+    /* These two faults begin and end with a change of the queue. */
+    return is_queue(g) &&
+           (has_intervened(m, HISTORY_REWIND, when) || has_fault_named(m, "full-queues", when) ||
+            has_fault_named(m, "no-filter", when));
+}
+
 /* GUARANTEES, "Shared subscriptions": "A member with QoS 0 gets no queued message while any session
  * subscribes with QoS 1 or 2, connected or not." */
 static void check_visitors(struct model *m, const struct group *g, const struct message *msg)
@@ -238,7 +253,8 @@ static void check_visitors(struct model *m, const struct group *g, const struct 
         if (d->group != g || d->line->qos > 0 || msg->line->qos == 0)
             continue;
         usec_t from = usec_until(MODEL_PROMPT_USEC, msg->effect.from);
-        if (kept_until(g, from) >= d->line->at && !may_have_had_qos(d, from))
+        if (kept_until(g, from) >= d->line->at && !may_have_had_qos(d, from) &&
+            !may_have_only_dismissed_readers(m, g, d->line->at))
             model_report(m, d->line->at, "wrong options: job for a member with QoS 0",
                          "%s takes message %u from %s", d->line->client, msg->line->message,
                          g->name);

@@ -49,10 +49,12 @@ static bool may_explain(const struct model *m, const struct subscription *sub,
     if (d->group || d->may_be_copy)
         return msg->effect.from <= sub->possible.until;
 
-    /* LIMITS, "Links that fail": during a failure, QoS 0 "can reach a persistent session that has just
-     * unsubscribed". */
+    /* LIMITS, "Links that fail": a message "can reach a persistent session that has just unsubscribed". With
+     * QoS 1 or 2, this needs the late route of a SUBSCRIBE that an earlier connection has left unanswered. */
     struct span possible = sub->possible;
-    if (msg->line->qos == 0 && is_persistent(d->connection) && !is_healthy(m, msg->effect))
+    bool may_be_late = sub->connection != d->connection && sub->certain.from == USEC_NEVER;
+    if ((msg->line->qos == 0 || may_be_late) && is_persistent(d->connection) &&
+        !is_healthy(m, msg->effect))
         possible.until = usec_add(possible.until, STALE_INDEX_USEC);
     return spans_meet(possible, (struct span){msg->effect.from, routed_until(m, msg)}) &&
            !follows_own_unsubscribe(sub, msg);
