@@ -4,12 +4,13 @@ import os
 import re
 from types import SimpleNamespace as Answer
 
-from api import api_get, api_node, with_api
+from api import ADMIN, OPERATE, api_get, api_node, api_request, with_api
 from case_runner import slow
 from connectors import command
 from ctl import checked_output, ctl, run_ctl
 from paths import TOP
 from proxies import Relay, remote
+from ranges import node_id
 from waiting import assert_equal, retry
 
 WITHOUT_REQUEST = {"store verify", "connector convert", "config check", "config show", "config explain", "enrol", "passwd", "help",
@@ -133,3 +134,17 @@ def test_failed_or_overdue_timed_backup_raises_an_alarm(w):
         wait_alarm("overdue")
         command(w, n, "alarms", "forget-backups")
         wait_alarm("")
+
+
+def test_any_node_hands_the_files_of_a_host_to_an_admin(w):
+    def prepare(n):
+        n.api = with_api(n)
+        n.edit("clusterConfig : {", 'host_files = "%s/files.age"; clusterConfig : {' % n.dir)
+
+    asked, host = w.cluster(2, prepare=prepare)
+    path = "/backup/host?node_id=" + node_id(host)
+    assert api_request(asked.api, "GET", path, token=ADMIN)[0] == 404
+
+    host.file("files.age", "encrypted\n")
+    assert api_request(asked.api, "GET", path, token=ADMIN) == (200, "encrypted\n")
+    assert api_request(asked.api, "GET", path, token=OPERATE)[0] == 403

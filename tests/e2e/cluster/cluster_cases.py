@@ -270,7 +270,7 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
         pass  # MQTT 3.1.1 has no other way to refuse
     assert p5.publish(t + "/live", "refused", 1) >= 0x80
     refused = Client(nodes[0].port, 5)
-    refused.connect(cid, clean=False, ok=False)
+    refused.connect(cid, clean=False, ok=False, p=[(0x11, 600)])  # the former leader may commit it later, with this expiry
     assert refused.closed(CLUSTER_TIMEOUT) is None
     assert_quorum_loss_reported(w, nodes)
     live.expect(DISCONNECT, CLUSTER_TIMEOUT)  # without the refused message
