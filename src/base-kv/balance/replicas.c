@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. A new voter was a learner that keeps up. The number of voters stays odd, except while a leader
- * on a removed node waits for its successor, and while a missing replica is replaced.
+ * on a removed node or an arbiter waits for its successor, and while a missing replica is replaced.
  * 2. A dead voter is dropped after its grace period, and only when a live node replaces it or three
  * voters remain. A removed voter is dropped as soon as the others are enough.
  * 3. A new voter is in the zone that has the fewest voters of the range.
@@ -334,6 +334,17 @@ static void keep_dropped_as_learners(struct balance_plan *p)
     }
 }
 
+/* An arbiter has survived the loss of both servers, and a new one has joined. */
+static bool has_server_for_arbiter(const struct balance_analysis *s,
+                                   const struct range_descriptor *d)
+{
+    bool is_led_by_arbiter = balance_is_usable(s, &d->leader) && !balance_may_lead(s, &d->leader);
+    for (unsigned i = 0; is_led_by_arbiter && i < d->member_count; i++)
+        if (balance_may_lead(s, &d->member[i].node))
+            return true;
+    return false;
+}
+
 /* Plans the next membership change of a range: replaces lost members, adjusts the numbers of voters
  * and learners to the rule, and otherwise moves a vote from a sick node or for an even spread. */
 bool balance_replicas(const struct balance_analysis *s, const struct range_descriptor *d,
@@ -345,7 +356,7 @@ bool balance_replicas(const struct balance_analysis *s, const struct range_descr
     balance_plan_init(&current, s, d);
     p = current;
     unsigned dead = drop_lost_members(&p), want_voters = target_voter_count(&p, dead);
-    if (want_voters == 1 && balance_is_removed(s, &d->leader))
+    if (want_voters == 1 && (balance_is_removed(s, &d->leader) || has_server_for_arbiter(s, d)))
         want_voters = 2; /* the leader itself and its successor */
 
     /* A plant has two servers. A second voter would survive no failure, but the data must be on both. */

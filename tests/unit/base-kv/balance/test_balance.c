@@ -215,6 +215,22 @@ static unsigned led_count(const struct model *m, unsigned node)
     return count;
 }
 
+START_TEST(arbiter_that_has_survived_alone_gives_the_only_vote_to_a_new_server)
+{
+    struct model m;
+    model_init(&m, 2, 1);
+    m.node[0].is_arbiter = true;
+    model_settle(&m, 10);
+    ck_assert_uint_eq(model_voters(&m.range[0]), 2);
+
+    m.range[0].leader = m.node[1].node; /* an arbiter hands over by itself */
+    model_settle(&m, 10);
+    ck_assert_uint_eq(led_count(&m, 1), 1);
+    ck_assert_uint_eq(model_voters(&m.range[0]), 1);
+    ck_assert_uint_eq(m.range[0].member_count, 2);
+}
+END_TEST
+
 START_TEST(arbiter_leads_only_if_no_server_can)
 {
     struct model m;
@@ -486,6 +502,7 @@ Suite *suite_balance(void)
     tcase_add_loop_test(t, silent_voter_without_a_replacement_costs_no_copy, 0, 2);
     tcase_add_test(t, draining_node_transfers_its_leaders);
     tcase_add_test(t, arbiter_leads_only_if_no_server_can);
+    tcase_add_test(t, arbiter_that_has_survived_alone_gives_the_only_vote_to_a_new_server);
     tcase_add_test(t, last_voter_moves_off_a_removed_node);
     tcase_add_test(t, dead_node_does_not_reduce_the_voter_count);
     tcase_add_loop_test(t, chronic_node_keeps_only_votes_that_no_other_can_take, 0, 12);
