@@ -226,9 +226,10 @@ struct kv_member {
     bool is_live; /* according to the cluster membership */
     /* The member is still being copied; known only to the leader and from its descriptor. */
     bool is_new;
-    uint64_t lag;  /* entries behind the leader; known like is_new */
-    bool is_sick;  /* its node */
-    bool is_apart; /* its node has a broken link */
+    uint64_t lag;   /* entries behind the leader; known like is_new */
+    bool is_sick;   /* its node */
+    bool is_apart;  /* its node has a broken link */
+    bool is_behind; /* its node reports that it catches up */
 };
 
 /* One range as this node knows it: exact if the leader is here, otherwise from gossip. */

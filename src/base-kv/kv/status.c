@@ -129,6 +129,8 @@ static void add_node_health(const struct kv_loop *l, struct kv_member *member, u
         m->is_live = kv_node_is_live(l, &m->node);
         m->is_sick = cluster_member_has_flag(l->cluster_view, &m->node, CLUSTER_FLAG_SICK);
         m->is_apart = cluster_member_has_flag(l->cluster_view, &m->node, CLUSTER_FLAG_INDIRECT);
+        m->is_behind = l->cluster_view && cluster_row_find(l->cluster_view, CLUSTER_SPACE_NODE,
+                                                           CLUSTER_CATCHING_UP_KEY, &m->node);
     }
 }
 

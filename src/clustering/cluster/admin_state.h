@@ -44,6 +44,9 @@ void cluster_revoked_put(struct cluster_view *s, const struct uuid *node, bool i
 /* Returns whether this is the key of a "revoked" row, and its node. */
 bool cluster_revoked_key_parse(struct str key, struct uuid *out_node);
 
+/* In CLUSTER_SPACE_NODE: the owner of this row lacks data of its ranges. */
+#define CLUSTER_CATCHING_UP_KEY STR("catching_up")
+
 /* True if this node is an arbiter, and all servers work. Its pace and its size then limit nobody. A server
  * is a member that is no arbiter. s may be NULL. */
 bool cluster_is_spare_arbiter(const struct cluster_view *s, const struct uuid *node);

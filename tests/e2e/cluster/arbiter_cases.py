@@ -113,5 +113,6 @@ def test_status_tells_when_the_arbiter_is_behind(w):
         return "arbiter_behind" in alarm_ids(w, first)
 
     until(is_told)
+    wait_for_status(w, first, "survives no further node failure")
     delay_disk(arbiter, "sync", 0)
     wait_for_status(w, first, "no alarms", code=0)

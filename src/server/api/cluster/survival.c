@@ -69,7 +69,7 @@ static void voters_get(const struct api_survival *s, const struct kv_range_statu
         if (!(is_next ? m->is_next_voter : m->is_voter))
             continue;
         out->count++;
-        if (!m->is_live || m->is_sick || m->is_new || (m->is_apart && has_apart))
+        if (!m->is_live || m->is_sick || m->is_new || m->is_behind || (m->is_apart && has_apart))
             continue;
         has_apart |= m->is_apart;
         out->zone[out->working_count++] = zone_of(s, &m->node);

@@ -1,10 +1,10 @@
 /* Reports the state of the disk and of the replicas: full, slow, damaged, or catching up.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "cluster/admin_state.h"
 #include "cluster/cluster.h"
 #include "node/data/data_priv.h"
 
 #define PROGRESS_USEC (10 * USEC_SEC)
-#define ROW_KEY STR("catching_up") /* in CLUSTER_SPACE_NODE */
 
 static bool is_behind(const struct kv_catch_up *c)
 {
@@ -116,13 +116,14 @@ static void catch_up_update(struct node *n, usec_t now)
     struct alarm_list progress = {0};
     if (!is_behind(&c) && n->storage.progress_at != 0) {
         n->storage.progress_at = 0;
-        cluster_row_del(n->cluster_view[0], CLUSTER_SPACE_NODE, ROW_KEY);
+        cluster_row_del(n->cluster_view[0], CLUSTER_SPACE_NODE, CLUSTER_CATCHING_UP_KEY);
         log_line(n->log, LOG_LEVEL_NOTICE, "node.catch_up", "this node has caught up");
     }
     if (!is_behind(&c) || now < n->storage.progress_at)
         return;
     if (n->storage.progress_at == 0)
-        must(cluster_row_put(n->cluster_view[0], CLUSTER_SPACE_NODE, ROW_KEY, STR("1")));
+        must(cluster_row_put(n->cluster_view[0], CLUSTER_SPACE_NODE, CLUSTER_CATCHING_UP_KEY,
+                             STR("1")));
     n->storage.progress_at = now + PROGRESS_USEC;
     const struct alarm *a = raise_progress(n, &c, &progress);
     log_line(n->log, LOG_LEVEL_NOTICE, "node.catch_up", "%s%.*s",
@@ -140,8 +141,8 @@ void node_storage_update(struct node *n, usec_t now)
 const struct uuid *node_storage_other_catching_up(const struct node *n)
 {
     const struct cluster_row *row;
-    for (size_t at = 0;
-         (row = cluster_row_next(n->cluster_view[0], CLUSTER_SPACE_NODE, ROW_KEY, &at));)
+    for (size_t at = 0; (row = cluster_row_next(n->cluster_view[0], CLUSTER_SPACE_NODE,
+                                                CLUSTER_CATCHING_UP_KEY, &at));)
         if (!uuid_eq(&row->owner, &n->uuid))
             return &row->owner;
     return NULL;
