@@ -66,7 +66,9 @@ bool contact_is_view_reliable(const struct contact *c, usec_t now)
 {
     if (c->unresponsive_at != 0 && now <= usec_add(c->unresponsive_at, CONTACT_REFUTE_USEC))
         return false;
-    return now <= usec_add(c->contact_at, CONTACT_TAKEOVER_USEC) &&
+
+    /* With a partial index, contact lasts for as long as gossip takes a majority for alive. */
+    return now <= usec_add(usec_min(c->contact_at, c->reached_at), CONTACT_TAKEOVER_USEC) &&
            (c->rejoined_at == 0 || now > usec_add(c->rejoined_at, CONTACT_REFUTE_USEC));
 }
 

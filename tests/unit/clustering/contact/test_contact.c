@@ -283,9 +283,13 @@ START_TEST(partial_index_has_contact_with_a_majority)
     seen.is_index_current = false;
     seen.is_index_partial = seen.has_majority = true;
     run(2 * SEC);
+    ck_assert(!contact_is_view_reliable(&c, seen.now)); /* it may just have been cut off */
+    (void)ask(0, MS, 3);
     ck_assert(contact_is_view_reliable(&c, seen.now));
+
     seen.has_majority = false;
     run(2 * SEC);
+    (void)ask(0, MS, 3);
     ck_assert(!contact_is_view_reliable(&c, seen.now));
 }
 END_TEST
