@@ -147,7 +147,8 @@ static bool is_safe_with_qos0(const struct model *m, const struct message *msg,
     }
 
     /* GUARANTEES, "The rule": "QoS 0 can be lost under overload, or when a node fails". */
-    return is_healthy(m, way) && m->queue_limit == 0;
+    return is_healthy(m, way) && m->queue_limit == 0 &&
+           !may_still_be_sick(m, msg->connection->connect->node, way.from);
 }
 
 static void report_missing(struct model *m, const struct message *msg,

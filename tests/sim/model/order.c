@@ -72,8 +72,10 @@ static bool may_be_duplicate(const struct model *m, const struct delivery *d)
 {
     const struct message *msg = d->message;
 
-    /* In a failure, the node repeats a message of QoS 1 whose answer it has lost. */
-    bool is_repeated = msg->send_count > 1 || (msg->line->qos == 1 && !is_healthy(m, msg->effect));
+    /* In a failure, the node repeats a message whose answer it has lost. A queue recognises QoS 2, unless it
+     * has dropped the first attempt. */
+    bool may_be_stored_again = msg->line->qos == 1 || (msg->line->qos == 2 && m->queue_limit != 0);
+    bool is_repeated = msg->send_count > 1 || (may_be_stored_again && !is_healthy(m, msg->effect));
     if (d->line->qos == 0)
         return msg->send_count > 1;
     if (m->queue_limit != 0 || may_have_expired(msg, d->line->at) ||
