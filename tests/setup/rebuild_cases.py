@@ -67,7 +67,9 @@ def test_cluster_is_rebuilt_on_new_hosts(w):
 
     new[0].refused(77, "cannot decrypt", "rebuild", backup, "--key", new_key(w, "other")[0], *new[0].place())
     new[0].refused(64, "was an arbiter", "rebuild", backup, "--key", secret, "--as", arbiter, *new[0].place())
-    r = succeeds(new[0].setup("rebuild", backup, "--key", secret, *new[0].place(), "--enrol-port", new[0].enrol))
+    os.mkdir(scratch := w.dir + "/scratch")
+    r = succeeds(new[0].setup("rebuild", backup, "--key", secret, *new[0].place(), "--enrol-port", new[0].enrol, env={"TMPDIR": scratch}))
+    assert os.listdir(scratch) == [], "the decrypted backup is left"
     new[0].serve()
     new[0].start_for_clients()
     new[0].refused(78, "is a node of a cluster", "rebuild", backup, "--key", secret)
@@ -119,3 +121,23 @@ def test_incomplete_or_uncopied_backup_raises_an_alarm(w):
     os.mkdir(w.dir + "/elsewhere")
     succeeds(first.setup("copy-backup", os.path.dirname(backup)))
     assert os.listdir(w.dir + "/elsewhere") == [os.path.basename(backup)]
+
+
+def test_file_of_a_rehearsal_does_not_return(w):
+    old, standby = w.host("old"), w.host("standby")
+    secret, public = new_key(w)
+    old.init(serve=False)
+    old.start_for_clients()
+    old.write("conf.d/70-for-now.conf", "# an open listener\n")
+    succeeds(old.setup("backup", public))
+    standby.write("conf.d/90-site.conf", "# only for this site\n")
+
+    def rebuild():
+        succeeds(standby.setup("rebuild", save(w, old)[1][-1], "--key", secret, *standby.place(), "--enrol-port", standby.enrol))
+        return {"70-for-now.conf", "90-site.conf"} & set(os.listdir(standby.etc + "/conf.d"))
+
+    assert rebuild() == {"70-for-now.conf", "90-site.conf"}
+    succeeds(standby.setup("reset", "--force", "--delete-data"))
+    os.unlink(old.etc + "/conf.d/70-for-now.conf")
+    succeeds(old.setup("sync"))
+    assert rebuild() == {"90-site.conf"}

@@ -23,8 +23,10 @@ keys_digest() { sort -u "$backup_keys" | digest; }
 # ---- the files of this host ----------------------------------------------------------------------------------------------------
 # Such as a certificate in /etc/ssl, or a plugin.  A new host gets the files below /usr from its packages.
 list_named_files() {
-    local path
-    "$bilrostd" --config "$conf" --dump-config 2>/dev/null | grep -v '^ *#' | grep -oE '["=:]/[^":]+' | cut -c 2- |
+    local path settings
+    settings=$("$bilrostd" --config "$conf" --dump-config 2>/dev/null | grep -v '^ *#')
+    # "=" may be a part of a path, or end that of a plugin.
+    { grep -oE '["=:]/[^":]+' <<<"$settings"; grep -oE '["=:]/[^":=]+' <<<"$settings"; } | cut -c 2- |
         while read -r path; do
             case ${path#"$root"} in
             /usr/local/*) ;;

@@ -186,7 +186,10 @@ run_check() {
         return
     fi
     [ -f "$conf" ] || fail 78 "there is no $conf: install the package bilrost first"
-    if [ -f "$transaction_dir/committing" ]; then wrong "an earlier run of bilrost-setup was interrupted: run the command again; it first rolls back the incomplete changes"; fi
+    # A run that still holds the lock, such as that of the timer, is not interrupted.
+    if [ -f "$transaction_dir/committing" ] && flock -w 10 "$etc/.setup.lock" test -f "$transaction_dir/committing"; then
+        wrong "an earlier run of bilrost-setup was interrupted: run the command again; it first rolls back the incomplete changes"
+    fi
     if test_conf; then good "configuration: valid"; else
         wrong "configuration: $conf_error"
         say "the remaining checks are skipped"

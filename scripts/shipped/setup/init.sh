@@ -3,10 +3,14 @@
 
 enrol_start() {
     has_service || { say "To let hosts join, run on this host: bilrost-setup serve${root:+ --root $root}"; return; }
+
+    # The copy in an unpacked backup may be in /root or /tmp, which the service does not see.
+    local server=$self
+    [ -z "$is_rebuild" ] || server=$(command -v bilrost-setup) || server=$self
     systemctl stop bilrost-enrol.service 2>/dev/null
     systemd-run --quiet --collect --unit=bilrost-enrol.service --description="Lets hosts join the Bilrost cluster" \
         -p ProtectSystem=strict -p ReadWritePaths="$etc" -p ProtectHome=yes -p PrivateTmp=yes -p NoNewPrivileges=yes \
-        -p "CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER" -p MemoryMax=256M -p TasksMax=64 "$self" serve ||
+        -p "CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER" -p MemoryMax=256M -p TasksMax=64 "$server" serve ||
         fail 69 "cannot start the service that lets hosts join; see journalctl -u bilrost-enrol"
 }
 print_join_line() { # the join line of a new token

@@ -5,7 +5,7 @@
 # that return cannot join it.  The first host restores the data before it opens a listener: a device that came earlier would find no
 # session, and the restore would replace what it was acknowledged.
 
-unpacked='' old_files=''
+unpacked='' old_files='' rebuild_dir=''
 saved() { sed -n "s/^$1=//p" "$unpacked/manifest"; }
 old_host() { sed -n "s/^$1=//p" "$old_files/host"; }
 
@@ -66,6 +66,15 @@ stage_old_files() {
         [ $EUID != 0 ] || chown --reference="$file" "$(staged "$path")"
     done < <(find "$old_files/files" -type f -print0 | sort -z)
 }
+# A rehearsal leaves its files.  One that the cluster has deleted since, such as an open listener, must not return.
+remove_files_of_rehearsal() {
+    local list=$etc/.rebuilt path stale=()
+    [ ! -f "$list" ] || while read -r path; do
+        [ ! -f "$root/$path" ] || [ -f "$old_files/files/$path" ] || stale+=("$root/$path")
+    done <"$list"
+    [ ${#stale[@]} -eq 0 ] || remove_with_backup "${stale[@]}"
+    find "$old_files/files" -type f -printf '%P\n' | sed -nE '\,^etc/(default/|systemd/system/)?bilrost,p' | stage "$list" 0600
+}
 # commit would let only root enter new directories outside of /etc/bilrost, and the service enter credentials.
 create_directories() {
     local path
@@ -108,6 +117,7 @@ restore_unseen() ( # FILE
 # The service stays off until it is a node: alone, it would accept the clients of the cluster.
 install_predecessor() { # IS_FIRST
     stage_old_files
+    remove_files_of_rehearsal
     show_plan
     [ -z "$dry" ] || return 0
     if has_service; then
@@ -187,8 +197,8 @@ run_rebuild() {
     install_predecessor "$is_first"
     [ -z "$dry" ] || return 0
     release_lock
-    trap 'rm -rf "$work"' EXIT
-    scratch_dir='' is_rebuild=1
+    scratch_dir='' rebuild_dir=$work is_rebuild=1
+    trap 'rm -rf "$rebuild_dir"' EXIT # it runs when the local variables are gone
     become_node "$line"
 
     conf_load

@@ -145,6 +145,7 @@ addresses_restart() { # restarts keepalived with the current file
 # ---- the command ---------------------------------------------------------------------------------------------------------------
 neighbours() { # ADDRESS...: the hardware addresses that answer for them
     local a
+    for a in "$@"; do ip neigh flush to "$a" 2>/dev/null; done # the kernel remembers a holder that has gone
     for a in "$@"; do timeout 1 bash -c 'echo >"/dev/udp/$1/9"' _ "$a" 2>/dev/null; done
     sleep 0.3
     for a in "$@"; do ip neigh show to "$a" 2>/dev/null | sed -n 's/.* lladdr \([^ ]*\).*/\1/p'; done

@@ -50,6 +50,8 @@ check "h3 joins as an arbiter" on h3 "$(book OPERATE 'Two hosts' 1 | sed "s|bilr
 check "no alarms" soon 90 is_calm h1 3
 check "status names the arbiter, which leads nothing" status_has h1 '^h3 .* arbiter  *0  *0/'
 check "it has no port for clients, and no keepalived" on h3 '! ss -Hltn | grep -E ":[18]883 " && ! systemctl is-active bilrost-address'
+check "h1 learns of its peers" on h1 'bilrost-setup sync'
+check "it has the address again after the reload of keepalived" eval 'sleep 2; soon 30 has_vip h1'
 for h in h1 h2 h3; do check "$h: check" on $h 'bilrost-setup sync; bilrost-setup check'; done
 on h2 'rm /run/bilrost-joined' # h1 knows it by now
 
