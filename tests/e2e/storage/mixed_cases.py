@@ -48,6 +48,8 @@ def assert_routes_answer_or_name_old_nodes(nodes):
         status, text = admin_request(nodes[2], method, path, body={**BODY, "PUT /session/inbox": b'{"a":{"qos":1}}'}.get(who), **head)
         if who in NEED_FORMAT_7:
             assert (status, named_nodes(text)) == (409, old), (who, status, text)
+        elif who == "GET /backup/host" and status == 503:  # it asks one node, and an old one has no such files
+            assert "runs an older version" in text, text
         else:
             assert status < 500 and "upgrade" not in text[:40], (who, status, text)
 
