@@ -12,6 +12,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "auth/acl_index_priv.h"
 #include "base/mem.h"
 #include "base/text.h"
 #include "codec/topic.h"
@@ -21,6 +22,7 @@ enum {
     ACCESS_DENY = 4, /* with the actions that it denies */
     ACCESS_ALL = AUTH_ACL_READ | AUTH_ACL_WRITE,
 };
+#define INDEXED_RULES_MIN 16 /* of one user, or patterns */
 static_assert(AUTH_ACL_ERROR_MAX >= TEXT_ERROR_MAX, "an error of base/text fits");
 
 struct rule {
@@ -34,6 +36,7 @@ struct rule {
     bool is_pattern, has_variable, needs_user, needs_client_id;
     bool is_exact; /* these three as in auth_acl_rule; is_exact only with wildcards */
     uint8_t excluded_qos, excluded_retain;
+    uint32_t indexed_end; /* not 0: the index has a list from this rule up to that one */
 };
 
 struct auth_acl {
@@ -43,6 +46,8 @@ struct auth_acl {
     size_t first_pattern;   /* index of the first pattern */
     bool is_for_one_client; /* the rules of one client */
     bool has_qos_condition;
+    struct auth_acl_index *index; /* NULL: there is no long list */
+    bool index_needs_user, index_needs_client_id;
 };
 
 /* ---- parsing ---- */
@@ -195,6 +200,33 @@ static int rule_cmp(const void *x, const void *y)
     return a->number < b->number ? -1 : 1;
 }
 
+static void index_list(struct auth_acl *acl, size_t first, size_t end)
+{
+    if (end - first < INDEXED_RULES_MIN)
+        return;
+
+    if (acl->index == NULL)
+        acl->index = auth_acl_index_new(acl->count);
+    acl->rule[first].indexed_end = (uint32_t)end;
+    for (size_t i = end; i-- > first;) {
+        auth_acl_index_add(acl->index, (uint32_t)first, acl->rule[i].filter, (uint32_t)i);
+        acl->index_needs_user |= acl->rule[i].needs_user;
+        acl->index_needs_client_id |= acl->rule[i].needs_client_id;
+    }
+}
+
+/* Call it when the rules have their final order. */
+static void index_build(struct auth_acl *acl)
+{
+    for (size_t first = 0, end = 1; end <= acl->first_pattern; end++) {
+        if (end < acl->first_pattern && str_eq(acl->rule[end].user, acl->rule[first].user))
+            continue;
+        index_list(acl, first, end);
+        first = end;
+    }
+    index_list(acl, acl->first_pattern, acl->count);
+}
+
 int auth_acl_parse(struct str text, struct auth_acl **out_acl, size_t *out_line,
                    char out_error[AUTH_ACL_ERROR_MAX])
 {
@@ -212,6 +244,7 @@ int auth_acl_parse(struct str text, struct auth_acl **out_acl, size_t *out_line,
         qsort(acl->rule, acl->count, sizeof *acl->rule, rule_cmp);
     while (acl->first_pattern < acl->count && !acl->rule[acl->first_pattern].is_pattern)
         acl->first_pattern++;
+    index_build(acl);
     *out_acl = acl;
     return 0;
 }
@@ -259,6 +292,8 @@ bool auth_acl_new_ordered(const struct auth_acl_rule *in, size_t count, struct a
         rule->access = (uint8_t)(x->actions | (x->is_deny ? ACCESS_DENY : 0));
         at += x->filter.n;
     }
+    if (is_valid)
+        index_build(acl);
     *out_acl = is_valid ? acl : auth_acl_free(acl);
     return is_valid;
 }
@@ -267,6 +302,7 @@ bool auth_acl_new_ordered(const struct auth_acl_rule *in, size_t count, struct a
 static void rule_copy(struct auth_acl *acl, const struct auth_acl *from, size_t i, size_t offset)
 {
     struct rule rule = from->rule[i];
+    rule.indexed_end = 0;
     if (rule.filter.n > 0)
         rule.filter.p = acl->text.p + offset + (rule.filter.p - from->text.p);
     acl->rule[acl->count++] = rule;
@@ -293,6 +329,7 @@ struct auth_acl *auth_acl_join(const struct auth_acl *roles, const struct auth_a
         rule_copy(acl, own, i, roles->text.n);
     while (next < roles->count)
         rule_copy(acl, roles, next++, 0);
+    index_build(acl);
     return acl;
 }
 
@@ -309,6 +346,7 @@ struct auth_acl *auth_acl_free(struct auth_acl *acl)
     if (!acl)
         return NULL;
     str_free(&acl->text);
+    auth_acl_index_free(acl->index);
     mem_free(acl->rule);
     return mem_free(acl);
 }
@@ -489,27 +527,68 @@ static bool conditions_hold(const struct rule *r, const struct auth_acl_query *q
     return !r->is_exact || !(is_write || (r->access & ACCESS_DENY));
 }
 
-/* The first rule that covers the topic decides. The inner loop only skips patterns faster. */
+/* The search for the rule that decides about one topic. */
+struct decision {
+    struct rule_iter iter;
+    const struct auth_acl_query *query;
+    unsigned qos;
+    uint64_t first_bytes; /* of the topic */
+};
+
+static bool decides(struct decision *d, const struct rule *r)
+{
+    const struct auth_acl_query *q = d->query;
+    return may_match(r, q->action, q->topic, d->first_bytes) && conditions_hold(r, q, d->qos) &&
+           rule_iter_compare(&d->iter, r, q->topic) == CODEC_TOPIC_COVERS;
+}
+
+static bool indexed_rule_decides(void *arg, uint32_t number)
+{
+    struct decision *d = arg;
+    return decides(d, &d->iter.acl->rule[number]);
+}
+
+static bool is_one_level(struct str name)
+{
+    return name.n > 0 && !memchr(name.p, '/', name.n);
+}
+
+/* The index takes each variable for one level, and knows nothing of invariants 3 and 4. */
+static bool may_use_index(const struct rule_iter *iter)
+{
+    const struct auth_acl *acl = iter->acl;
+    return iter->has_plain_names && (!acl->index_needs_user || is_one_level(iter->user)) &&
+           (!acl->index_needs_client_id || is_one_level(iter->client_id));
+}
+
+/* The first rule that covers the topic decides. */
+static const struct rule *deciding_rule(struct decision *d)
+{
+    const struct auth_acl *acl = d->iter.acl;
+    for (const struct rule *r; (r = rule_iter_next(&d->iter)) != NULL;) {
+        if (r->indexed_end == 0 || !may_use_index(&d->iter)) {
+            if (decides(d, r))
+                return r;
+            continue;
+        }
+
+        uint32_t number = auth_acl_index_find(acl->index, (uint32_t)(r - acl->rule),
+                                              d->query->topic, indexed_rule_decides, d);
+        if (number != AUTH_ACL_INDEX_NONE)
+            return &acl->rule[number];
+        d->iter.next = r->indexed_end;
+    }
+    return NULL;
+}
+
 static enum auth_acl_verdict decide_for_qos(const struct auth_acl *acl,
                                             const struct auth_acl_query *q, unsigned qos)
 {
-    struct rule_iter iter = rule_iter_begin(acl, q);
-    enum auth_acl_action action = q->action;
-    struct str topic = q->topic;
-    uint64_t first = first_bytes(topic);
-    const struct rule *r;
-    for (;;) {
-        while (iter.has_plain_names && iter.next >= acl->first_pattern && iter.next < acl->count &&
-               !may_match(&acl->rule[iter.next], action, topic, first))
-            iter.next++;
-        r = rule_iter_next(&iter);
-        if (!r || (may_match(r, action, topic, first) && conditions_hold(r, q, qos) &&
-                   rule_iter_compare(&iter, r, topic) == CODEC_TOPIC_COVERS))
-            break;
-    }
-    buf_deinit(&iter.scratch);
+    struct decision d = {rule_iter_begin(acl, q), q, qos, first_bytes(q->topic)};
+    const struct rule *r = deciding_rule(&d);
+    buf_deinit(&d.iter.scratch);
     if (!r)
-        return iter.has_skipped_pattern ? AUTH_ACL_ERROR : AUTH_ACL_UNMATCHED;
+        return d.iter.has_skipped_pattern ? AUTH_ACL_ERROR : AUTH_ACL_UNMATCHED;
     return r->access & ACCESS_DENY ? AUTH_ACL_NO : AUTH_ACL_YES;
 }
 

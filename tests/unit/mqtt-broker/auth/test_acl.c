@@ -328,6 +328,102 @@ START_TEST(rules_agree_with_and_without_a_variable)
 }
 END_TEST
 
+#define LONG_LIST 40
+
+static void random_levels(struct rng *rng, struct buf *out, size_t kinds)
+{
+    static const char *const level[] = {"a", "b", "", "ann", "$x", "+", "%u", "%c", "n-%c"};
+    uint64_t count = rng_below(rng, 8) ? 1 + rng_below(rng, 4) : 12;
+    for (uint64_t i = 0; i < count; i++)
+        buf_printf(out, "%s%s", i ? "/" : "",
+                   level[rng_below(rng, count == 12 && i < 9 ? 1 : kinds)]);
+    if (out->n == 0)
+        buf_put_u8(out, 'a');
+}
+
+/* Short lists have no index, so each rule is asked alone. */
+static enum auth_acl_verdict decide_rule_by_rule(struct auth_acl *const *single,
+                                                 const struct auth_acl_query *q)
+{
+    enum auth_acl_verdict without_rule = AUTH_ACL_UNMATCHED;
+    for (size_t i = 0; i < LONG_LIST; i++) {
+        enum auth_acl_verdict verdict = auth_acl_decide(single[i], q);
+        if (verdict == AUTH_ACL_YES || verdict == AUTH_ACL_NO)
+            return verdict;
+        if (verdict == AUTH_ACL_ERROR)
+            without_rule = verdict;
+    }
+    return without_rule;
+}
+
+START_TEST(long_list_decides_as_its_rules_one_by_one)
+{
+    static const char *const name[] = {"ann", "ann", "a", "b", "a/b", "", "+"};
+    struct rng rng;
+    rng_init(&rng, (uint64_t)_i + 1);
+
+    char error[AUTH_ACL_ERROR_MAX];
+    struct buf filter[LONG_LIST] = {{0}};
+    struct auth_acl_rule rule[LONG_LIST];
+    struct auth_acl *single[LONG_LIST], *all;
+    for (size_t i = 0; i < LONG_LIST; i++) {
+        random_levels(&rng, &filter[i], /*kinds=*/9);
+        buf_printf(&filter[i], "%s", rng_below(&rng, 5) ? "" : "/#");
+        rule[i] = (struct auth_acl_rule){.filter = buf_str(&filter[i]),
+                                         .actions = 1 + (unsigned)rng_below(&rng, 3),
+                                         .is_deny = rng_below(&rng, 2)};
+        ck_assert_msg(auth_acl_new_ordered(&rule[i], 1, &single[i], error), "%s", error);
+    }
+    ck_assert(auth_acl_new_ordered(rule, LONG_LIST, &all, error));
+
+    for (int round = 0; round < 2000; round++) {
+        struct buf topic = {0};
+        random_levels(&rng, &topic, /*kinds=*/5);
+        struct auth_acl_query q = {.user = str_of(name[rng_below(&rng, countof(name))]),
+                                   .client_id = str_of(name[rng_below(&rng, countof(name))]),
+                                   .topic = buf_str(&topic),
+                                   .action = rng_below(&rng, 2) ? AUTH_ACL_READ : AUTH_ACL_WRITE};
+        if (auth_acl_decide(all, &q) != decide_rule_by_rule(single, &q))
+            ck_abort_msg("%.*s for %.*s", STR_ARG(q.topic), STR_ARG(q.client_id));
+        buf_deinit(&topic);
+    }
+
+    for (size_t i = 0; i < LONG_LIST; i++) {
+        auth_acl_free(single[i]);
+        buf_deinit(&filter[i]);
+    }
+    auth_acl_free(all);
+}
+END_TEST
+
+START_TEST(long_lists_of_a_file_keep_their_users_apart)
+{
+    struct buf text = {0};
+    for (int i = 0; i < 3 * LONG_LIST; i++) {
+        if (i % LONG_LIST == 0)
+            buf_printf(&text, "user u%d\ntopic deny t/%d/secret\n", i / LONG_LIST, i);
+        buf_printf(&text, "topic t/%d/#\npattern p/%d/%%u\n", i, i);
+    }
+    buf_put_u8(&text, 0);
+    struct auth_acl *acl = acl_parse((char *)text.p);
+
+    static const struct {
+        const char *topic;
+        enum auth_acl_verdict verdict;
+    } cases[] = {{"t/39/x", AUTH_ACL_UNMATCHED},  {"t/40/x", AUTH_ACL_YES},
+                 {"t/40/secret", AUTH_ACL_NO},    {"t/79", AUTH_ACL_YES},
+                 {"t/80/x", AUTH_ACL_UNMATCHED},  {"p/119/u1", AUTH_ACL_YES},
+                 {"p/119/u2", AUTH_ACL_UNMATCHED}};
+    for (size_t i = 0; i < countof(cases); i++) {
+        struct auth_acl_query q = {STR("u1"), STR("c"), str_of(cases[i].topic),
+                                   .action = AUTH_ACL_WRITE};
+        ck_assert_msg(auth_acl_decide(acl, &q) == cases[i].verdict, "%s", cases[i].topic);
+    }
+    auth_acl_free(acl);
+    buf_deinit(&text);
+}
+END_TEST
+
 Suite *suite_acl(void)
 {
     Suite *s = suite_create("acl");
@@ -339,6 +435,8 @@ Suite *suite_acl(void)
     tcase_add_test(t, pattern_without_its_value_allows_nothing_and_denies_more);
     tcase_add_test(t, invalid_acl_names_the_line);
     tcase_add_test(t, rules_agree_with_and_without_a_variable);
+    tcase_add_loop_test(t, long_list_decides_as_its_rules_one_by_one, 0, 20);
+    tcase_add_test(t, long_lists_of_a_file_keep_their_users_apart);
     suite_add_tcase(s, t);
     return s;
 }
