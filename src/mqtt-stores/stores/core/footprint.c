@@ -148,12 +148,13 @@ bool stores_footprint_admit_name(const struct stores_client *c, struct str tenan
         return true;
 
     /* A thousand clients can connect between two counts. */
-    _Atomic uint64_t *uncounted = &c->stores->footprints.uncounted_name_bytes;
-    uint64_t held = in_replicas(c->stores, tenant).name_bytes;
-    if (held + *uncounted >= name_bytes_max(c, tenant, tenant_memory_max))
+    struct stores_footprints *all = &c->stores->footprints;
+    uint64_t counted = all->counted_name_bytes;
+    uint64_t held = in_replicas(c->stores, tenant).name_bytes + all->admitted_name_bytes - counted;
+    if (held >= name_bytes_max(c, tenant, tenant_memory_max))
         return false;
 
-    *uncounted += inbox_long_name_bytes(client_len);
+    all->admitted_name_bytes += inbox_long_name_bytes(client_len);
     return true;
 }
 

@@ -23,8 +23,9 @@ struct stores_footprints {
     struct stores_footprint_table *_Atomic table; /* of all live nodes; NULL: empty */
     /* The memory that is left for stored state: here, and on the tightest other live node. UINT64_MAX: plenty. */
     _Atomic uint64_t own_room, others_room;
-    _Atomic usec_t measured_at;            /* of own_room; any loop may write these two */
-    _Atomic uint64_t uncounted_name_bytes; /* admitted by any loop since the table was made */
+    _Atomic usec_t measured_at; /* of own_room; any loop may write these two */
+    /* For long client identifiers: all that the loops have ever admitted, and the part of it that the table has. */
+    _Atomic uint64_t admitted_name_bytes, counted_name_bytes;
     uint64_t announced_room;
     struct stores_footprint_table *announced;
 };

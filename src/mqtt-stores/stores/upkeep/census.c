@@ -132,7 +132,10 @@ bool stores_census_take(struct stores_client *c)
              retain_machine_memory_next(replica->machine, &at, &tenant, &f.memory_bytes);)
             tally_add(&tally, stores_footprint_id(tenant), f);
     }
-    return publish(c->net, &c->census.table, tally_take(&tally, sum_of));
+
+    bool is_changed = publish(c->net, &c->census.table, tally_take(&tally, sum_of));
+    c->census.counted_name_bytes = c->stores->footprints.admitted_name_bytes;
+    return is_changed;
 }
 
 void stores_census_on_retain_ready(void *arg, const struct kv_range_view *r, bool is_ready)
@@ -262,9 +265,13 @@ static void tenants_share(struct stores *s, struct cluster_view *view)
 {
     struct stores_footprints *all = &s->footprints;
     struct tally tally = {0};
-    for (unsigned i = 0; i < s->conf.loop_count; i++)
-        tally_add_table(&tally,
-                        atomic_load_explicit(&s->client[i].census.table, memory_order_acquire));
+    uint64_t counted =
+        UINT64_MAX; /* the sums of another loop may be a second older than this call */
+    for (unsigned i = 0; i < s->conf.loop_count; i++) {
+        const struct stores_census_loop *census = &s->client[i].census;
+        counted = usec_min(counted, census->counted_name_bytes);
+        tally_add_table(&tally, atomic_load_explicit(&census->table, memory_order_acquire));
+    }
     struct stores_footprint_table *own = tally_take(&tally, sum_of);
 
     const struct cluster_row *row;
@@ -274,7 +281,7 @@ static void tenants_share(struct stores *s, struct cluster_view *view)
         if (!uuid_eq(&row->owner, &s->conf.node))
             tally_add_row(&tally, row->value);
     (void)publish(s->conf.loop[0], &all->table, tally_take(&tally, usec_max));
-    all->uncounted_name_bytes = 0;
+    all->counted_name_bytes = counted;
 
     if (view != NULL && (has_change(own, all->announced) || has_change(all->announced, own))) {
         tenants_announce(view, own);

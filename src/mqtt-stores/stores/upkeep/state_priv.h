@@ -46,6 +46,7 @@ struct stores_disk_loop {
 struct stores_census_loop {
     struct list retain_replicas;
     struct stores_footprint_table *_Atomic table; /* the sums of this loop; NULL: none yet */
+    _Atomic uint64_t counted_name_bytes;          /* admitted_name_bytes when it made them */
 };
 
 #define STORES_DISK_SAMPLE_COUNT 12
