@@ -35,6 +35,9 @@ static bool is_avoided(const struct directory_loop *d, enum avoided_as as, const
                        uint64_t epoch)
 {
     usec_t now = net_loop_now(d->net);
+    if (likely(now >= d->registrar_failed_until)) /* each retained publish asks */
+        return false;
+
     for (unsigned i = 0; i < DIRECTORY_AVOID_MAX; i++)
         if (d->avoid[i].until > now && d->avoid[i].epoch == epoch &&
             uuid_eq(&d->avoid[i].node, node) &&
@@ -75,7 +78,7 @@ static void avoid_process(struct directory_loop *d, const struct uuid *node, uin
     d->avoid[i].is_responsive = has_refused;
     d->avoid[i].has_refused = has_refused;
     d->avoid[i].until = usec_add(net_loop_input_now(d->net), CONTACT_GOSSIP_USEC);
-    d->registrar_failed_until = d->avoid[i].until;
+    d->registrar_failed_until = usec_max(d->registrar_failed_until, d->avoid[i].until);
     net_timer_set_by(d->net, &d->avoid_timer, d->avoid[i].until);
 }
 
@@ -192,7 +195,8 @@ bool directory_members_check_flags(struct directory_loop *d)
     if (hash == d->unresponsive_hash)
         return false;
     d->unresponsive_hash = hash;
-    d->registrar_failed_until = usec_add(net_loop_now(d->net), CONTACT_GOSSIP_USEC);
+    d->registrar_failed_until =
+        usec_max(d->registrar_failed_until, usec_add(net_loop_now(d->net), CONTACT_GOSSIP_USEC));
     return true;
 }
 

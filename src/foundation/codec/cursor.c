@@ -43,25 +43,36 @@ uint64_t codec_cursor_u64(struct codec_cursor *c)
     return be64toh(v);
 }
 
+/* Joins the low seven bits of eight bytes. */
+static inline uint64_t join_groups(uint64_t w)
+{
+    w = (w & 0x007F007F007F007F) | (w & 0x7F007F007F007F00) >> 1;
+    w = (w & 0x00003FFF00003FFF) | (w & 0x3FFF00003FFF0000) >> 2;
+    return (w & 0x000000000FFFFFFF) | (w & 0x0FFFFFFF00000000) >> 4;
+}
+
 uint64_t codec_cursor_varint_long(struct codec_cursor *c)
 {
     uint64_t v = 0;
+    unsigned shift = 0;
     const uint8_t *p = c->p, *end = c->end;
-    if (end - p >= 10) { /* without a check of the end for each byte */
-#pragma GCC unroll 9
-        for (unsigned i = 0; i < 9; i++) {
-            v |= (uint64_t)(p[i] & 0x7F) << (7 * i);
-            if (p[i] < 0x80) {
-                c->p = p + i + 1;
-                return v;
-            }
+
+    /* The records of a stored message have dozens of times and hashes. A loop would mispredict the end of each. */
+    if (end - p >= 8) {
+        uint64_t w;
+        memcpy(&w, p, sizeof w);
+        w = le64toh(w);
+        uint64_t last_bytes = ~w & 0x8080808080808080;
+        if (last_bytes != 0) {
+            c->p = p + (unsigned)__builtin_ctzll(last_bytes) / 8 + 1;
+            return join_groups(w & (last_bytes ^ (last_bytes - 1)));
         }
-        if (p[9] <= 1) {
-            c->p = p + 10;
-            return v | (uint64_t)p[9] << 63;
-        }
+        v = join_groups(w);
+        shift = 56;
+        p += 8;
     }
-    for (unsigned shift = 0; shift < 64 && p < end; shift += 7) {
+
+    for (; shift < 64 && p < end; shift += 7) {
         uint8_t b = *p++;
         if (shift == 63 && b > 1)
             break;

@@ -110,6 +110,31 @@ START_TEST(message_expiry)
 }
 END_TEST
 
+/* The reader takes eight bytes at once if so many are left. */
+START_TEST(varints_of_each_length_are_read_wherever_they_end)
+{
+    for (unsigned bits = 1; bits <= 64; bits++) {
+        uint64_t value = 0xD6E8FEB86659FD93 >> (64 - bits);
+        struct buf b = {0};
+        buf_put_varint(&b, value);
+        size_t len = b.n;
+        buf_put(&b, "\xff\xff\xff\xff\xff\xff\xff\xff\xff", 9);
+
+        for (size_t n = 0; n <= b.n; n++) {
+            struct codec_cursor c = codec_cursor_of(str_view(b.p, n));
+            ck_assert_uint_eq(codec_cursor_varint(&c), n >= len ? value : 0);
+            ck_assert(c.bad == (n < len));
+            ck_assert_uint_eq(codec_cursor_left(&c), n >= len ? n - len : 0);
+        }
+        buf_deinit(&b);
+    }
+
+    struct codec_cursor c = codec_cursor_of(STR("\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02"));
+    (void)codec_cursor_varint(&c);
+    ck_assert(c.bad);
+}
+END_TEST
+
 Suite *suite_msg(void)
 {
     Suite *s = suite_create("msg");
@@ -118,6 +143,7 @@ Suite *suite_msg(void)
     tcase_add_test(t, message_records_round_trip);
     tcase_add_test(t, invalid_message_records);
     tcase_add_test(t, message_expiry);
+    tcase_add_test(t, varints_of_each_length_are_read_wherever_they_end);
     suite_add_tcase(s, t);
     return s;
 }

@@ -56,7 +56,7 @@ START_TEST(node_with_a_part_of_the_index_notices_a_partition)
     ck_assert(next_check_finds_contact());
     d->avoid[0].node = d->directory->conf.node; /* the only member does not answer */
     d->avoid[0].epoch = FIXTURE_EPOCH;
-    d->avoid[0].until = USEC_NEVER;
+    d->avoid[0].until = d->registrar_failed_until = USEC_NEVER;
     ck_assert(!next_check_finds_contact());
     d->directory->conf.cluster_view = NULL;
 }
