@@ -150,7 +150,7 @@ static void measure_recovery(struct bench *b, const char *dir, double gib)
     uint64_t index[GROUPS] = {0}, want = (uint64_t)(gib * (double)(1u << 30)) / sizeof data;
     struct engine_log_entry e[ENTRIES];
     for (size_t i = 0; i < ENTRIES; i++)
-        e[i] = (struct engine_log_entry){1, 0, str_view(data[i], sizeof data[i])};
+        e[i] = (struct engine_log_entry){1, 0, str_view(data[i], sizeof data[i]), NULL};
     for (uint64_t i = 0; i < want; i++) {
         struct engine_log_batch *batch = engine_log_batch_new();
         uint64_t g = i % GROUPS;

@@ -33,7 +33,7 @@ static void put_frames(struct buf *out, uint32_t seed, const uint8_t *p, size_t 
         size_t count = 0, want = p[0] % 4 + 1, begin = out->n;
         for (p++, n--; n > 2 && count < want; count++) {
             size_t len = p[0] < n - 2 ? p[0] : n - 2;
-            rec[count] = (struct engine_frame_record){p[1] % 8, (uint32_t)len, p + 2};
+            rec[count] = (struct engine_frame_record){p[1] % 8, (uint32_t)len, p + 2, NULL};
             p += len + 2;
             n -= len + 2;
         }

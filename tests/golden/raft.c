@@ -64,7 +64,7 @@ static void start(struct scenario *s, struct scenario_node *n)
         uint64_t index = n->base + 1 + i;
         if (i == 0 || n->disk[i].term != n->disk[i - 1].term)
             buf_put(&runs, &(struct raft_run){index, n->disk[i].term}, sizeof(struct raft_run));
-        struct raft_entry e = {index, n->disk[i].term, n->disk[i].payload, n->disk[i].type};
+        struct raft_entry e = {index, n->disk[i].term, n->disk[i].payload, n->disk[i].type, NULL};
         if (e.type == RAFT_ENTRY_CONFIG && index > n->applied)
             buf_put(&later, &e, sizeof e);
     }
@@ -379,7 +379,7 @@ static bool command_event(struct scenario *s, const struct str *w, size_t n,
         ev.kind = RAFT_EV_CAMPAIGN;
     } else if (str_eq(w[0], STR("propose"))) {
         ev.kind = RAFT_EV_PROPOSE;
-        ev.propose = (struct raft_propose){w + 2, n - 2};
+        ev.propose = (struct raft_propose){w + 2, n - 2, NULL};
     } else if (str_eq(w[0], STR("read"))) {
         ev.kind = RAFT_EV_READ;
         ev.read = (struct raft_read){arg, n > 3};

@@ -13,6 +13,7 @@
 #include "base/crc.h"
 #include "base/hash.h"
 #include "base/mem.h"
+#include "base/shared_buf.h"
 #include "engine/log/log_priv.h"
 #include "sim/lib/log_model.h"
 #include "support/chance.h"
@@ -132,6 +133,12 @@ static struct str random_bytes(struct rng *r, uint8_t *p, size_t max)
     return str_view(p, n);
 }
 
+/* Short entries go by reference too. */
+size_t capacity(const char *name, size_t usual, size_t least)
+{
+    return strcmp(name, "bytes that go by reference") == 0 ? least : usual;
+}
+
 static void put_entries(struct world *w, struct engine_log_batch *b, uint64_t id,
                         struct model_group *g)
 {
@@ -147,11 +154,20 @@ static void put_entries(struct world *w, struct engine_log_batch *b, uint64_t id
     for (size_t i = 0; i < n; i++) {
         term += rng_below(&w->rng, 3);
         e[i] = (struct engine_log_entry){term, (uint8_t)rng_below(&w->rng, 4),
-                                         random_bytes(&w->rng, data[i], max)};
+                                         random_bytes(&w->rng, data[i], max), NULL};
         g->entry[first - g->floor - 1 + i] =
             (struct model_entry){term, hash_str(e[i].data, 0), e[i].kind};
+
+        if (e[i].data.n > 0 && e[i].data.p[0] % 2 == 0) {
+            char *bytes;
+            e[i].buffer = shared_buf_new(e[i].data.n, &bytes);
+            e[i].data.p = memcpy(bytes, e[i].data.p, e[i].data.n);
+        }
     }
+
     engine_log_put_entries(b, id, first, e, n);
+    for (size_t i = 0; i < n; i++)
+        shared_buf_unref(e[i].buffer);
 }
 
 static void put_hard(struct world *w, struct engine_log_batch *b, uint64_t id,

@@ -127,7 +127,8 @@ static bool write_some(void)
         bool is_del = below(4) < deletions;
         if (!is_del)
             value_put(&value[key], number, key);
-        change[count++] = (struct engine_change){key_of(key), buf_str(&value[key]), is_del, false};
+        change[count++] =
+            (struct engine_change){key_of(key), buf_str(&value[key]), is_del, false, {0}};
         w.model[number][key] = is_del ? 0 : (uint16_t)number;
     }
     change[count++] =

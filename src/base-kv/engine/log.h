@@ -82,10 +82,13 @@ struct engine_log *engine_log_close(struct engine_log *log);
 
 /* -- Writing */
 
+struct shared_buf;
+
 struct engine_log_entry {
     uint64_t term;
     uint8_t kind; /* chosen by the caller; at most ENGINE_LOG_KIND_MAX */
     struct str data;
+    struct shared_buf *buffer; /* for writing: has the data; may be NULL */
 };
 
 /* The hard state of Raft. */
@@ -115,7 +118,8 @@ void engine_log_put_destroy(struct engine_log_batch *b, uint64_t group);
 void engine_log_put_meta(struct engine_log_batch *b, uint64_t group, struct str meta);
 
 /* Writes the entries first, first + 1, ... and removes all older entries at or after first. first
- * is above the floor and at most the last index + 1. The data are copied. */
+ * is above the floor and at most the last index + 1. The data are copied, unless they are large
+ * and have a buffer. */
 void engine_log_put_entries(struct engine_log_batch *b, uint64_t group, uint64_t first,
                             const struct engine_log_entry *entry, size_t count);
 

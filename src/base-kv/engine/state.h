@@ -122,6 +122,7 @@ bool engine_state_is_cleared(const struct engine_state *s, uint64_t space);
 
 /* -- Writing */
 
+struct shared_buf;
 struct engine_batch; /* the caller owns it until engine_state_write takes it */
 struct engine_batch *engine_batch_new(void) must_use;
 struct engine_batch *engine_batch_free(struct engine_batch *b);
@@ -133,6 +134,14 @@ void engine_batch_put(struct engine_batch *b, uint64_t space, struct str key, st
 /* Puts a row whose key must not exist. If the row is deleted before it is written, nothing is
  * written at all. */
 void engine_batch_put_new(struct engine_batch *b, uint64_t space, struct str key, struct str value);
+/* A value of two parts. The tail lies in `buffer`. */
+struct engine_tailed {
+    struct str head, tail;
+    struct shared_buf *buffer;
+};
+/* The same, but the batch keeps a reference in place of a copy of the tail. */
+void engine_batch_put_new_with_tail(struct engine_batch *b, uint64_t space, struct str key,
+                                    struct engine_tailed value);
 void engine_batch_del(struct engine_batch *b, uint64_t space, struct str key);
 
 /* Meta rows are outside the spaces: descriptions of ranges, applied indexes, tombstones of

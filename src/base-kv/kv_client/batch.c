@@ -28,6 +28,12 @@ struct kv_client_batch *kv_client_batch_new(struct kv_client *c)
     return b;
 }
 
+static void tail_release(struct kv_client_batch *b)
+{
+    b->tail_buffer = shared_buf_unref(b->tail_buffer);
+    b->sent.data_tail = STR("");
+}
+
 static void batch_delete(struct kv_client_batch *b)
 {
     buf_deinit(&b->data);
@@ -44,6 +50,8 @@ void kv_client_batch_free(struct kv_client_batch *b)
     struct kv_batch *sent = &b->sent;
     list_del(&sent->link);
     list_del(&b->in_flight_link);
+    if (unlikely(b->tail_buffer != NULL))
+        tail_release(b);
     if (c->spare_count == SPARE_MAX || b->data.cap + b->keys.cap + sent->reply.cap >= 256u << 10) {
         batch_delete(b);
         return;
@@ -72,18 +80,37 @@ struct kv_client_batch *kv_client_batch_new_sibling(const struct kv_client_batch
     return sibling;
 }
 
-/* Appends a proposal. Its command and keys are copied. */
+/* Returns the position of the command. */
+static size_t command_put(struct kv_client_batch *b, const struct kv_client_proposal *p)
+{
+    /* Calls that wait for a route, or are repeated, share a batch whatever their size. */
+    if (unlikely(b->tail_buffer != NULL)) {
+        buf_put_str(&b->data, b->sent.data_tail);
+        tail_release(b);
+    }
+    if (likely(p->buffer == NULL)) {
+        range_command_add(&b->data, p->command);
+        return b->data.n - p->command.n;
+    }
+
+    range_command_add_begin(&b->data, p->command.n);
+    b->tail_buffer = shared_buf_ref(p->buffer);
+    b->sent.data_tail = p->command;
+    return b->data.n;
+}
+
+/* Appends a proposal. Its keys are copied, and so is a command without a buffer. */
 void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_proposal *p)
 {
     b->call = mem_grow(b->call, &b->call_cap, b->sent.count + 1, sizeof *b->call);
     struct kv_client_call *call = &b->call[b->sent.count++];
-    range_command_add(&b->data, p->command);
+    size_t command_at = command_put(b, p);
     b->sent.data = buf_str(&b->data);
     *call = (struct kv_client_call){
         .key_at = (uint32_t)b->keys.n,
         .key_n = (uint32_t)p->key.n,
         .last_n = (uint32_t)p->last.n,
-        .command_at = (uint32_t)(b->data.n - p->command.n),
+        .command_at = (uint32_t)command_at,
         .command_n = (uint32_t)p->command.n,
         .deadline = p->deadline,
         .grace = p->grace,
@@ -107,10 +134,13 @@ struct kv_client_proposal kv_client_batch_proposal_at(const struct kv_client_bat
 {
     const struct kv_client_call *call = &b->call[i];
     const uint8_t *key = b->keys.p + call->key_at;
+    bool is_tail = b->tail_buffer != NULL && i + 1 == b->sent.count;
+    struct str command =
+        is_tail ? b->sent.data_tail : str_view(b->data.p + call->command_at, call->command_n);
     return (struct kv_client_proposal){.key = str_view(key, call->key_n),
                                        .last = str_view(key + call->key_n, call->last_n),
-                                       .command =
-                                           str_view(b->data.p + call->command_at, call->command_n),
+                                       .command = command,
+                                       .buffer = is_tail ? b->tail_buffer : NULL,
                                        .deadline = call->deadline,
                                        .grace = call->grace,
                                        .is_repeatable = call->is_repeatable,

@@ -8,7 +8,7 @@
  * 3. A repeated call keeps its position. While an older batch of a range waits, nothing newer is
  * sent to that range. A failed batch waits until the batches behind it are answered.
  * 4. Pending calls are limited by bytes and count. Calls beyond the limit end with OUTCOME_E_FULL.
- * 5. Commands of one loop turn for one range are sent as one batch.
+ * 5. Commands of one loop turn for one range are sent as one batch. A command that goes by reference ends it.
  * 6. After a split or merge, a key may belong to another range. Its calls move to that range in
  * order: nothing new is sent there while an older call for one of its keys is pending at the former
  * range. */
@@ -93,6 +93,7 @@ static void add_to_batch(struct kv_client *c, const struct kv_client_proposal *p
     if (r && r->open_batch &&
         (r->open_batch->sent.boundary !=
              r->info.version.boundary || /* the range's bounds have changed */
+         r->open_batch->tail_buffer != NULL ||
          r->open_batch->sent.data.n + p->command.n > c->loop->host->conf.limits.batch_bytes_max))
         send_open_batch(c, r);
     if (!*batch) {
@@ -160,6 +161,7 @@ void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal 
     struct kv_client_proposal proposal = {.key = p->key,
                                           .last = p->last,
                                           .command = p->command,
+                                          .buffer = p->buffer,
                                           .deadline = p->deadline,
                                           .grace = p->grace,
                                           .patience = p->patience,

@@ -32,6 +32,7 @@ struct kv_reply {
     bool is_last;
     size_t refused_bytes; /* kv_query_size.is_strict: the size of the row that the reply lacks */
 };
+struct shared_buf;
 typedef void kv_reply_cb(void *arg, const struct kv_reply *reply);
 
 /* --- proposals */
@@ -54,6 +55,7 @@ void kv_client_propose(struct kv_client *c, struct str key, struct str command, 
  * calls end too, because the caller's next attempt would otherwise run after them. */
 struct kv_proposal {
     struct str key, command;
+    struct shared_buf *buffer; /* not NULL: the command lies in it, and is not copied */
     usec_t deadline;
     usec_t grace; /* see kv_client_is_overdue; none if the leader's disk is full */
     uint64_t cancel_group;

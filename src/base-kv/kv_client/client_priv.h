@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "base/rng.h"
+#include "base/shared_buf.h"
 #include "cluster/link.h"
 #include "kv_client/host.h"
 #include "kv_client/route.h"
@@ -73,7 +74,7 @@ struct kv_client_store { /* the clients of one store */
 
 struct kv_client_call {
     uint32_t key_at, key_n, last_n; /* stored one after the other in batch.keys */
-    uint32_t command_at, command_n; /* in the batch's data */
+    uint32_t command_at, command_n; /* in the batch's data, which its tail continues */
     usec_t deadline, grace;
     bool is_repeatable; /* may be repeated even if it was perhaps executed */
     bool may_have_run;  /* an earlier attempt may have been executed */
@@ -86,6 +87,7 @@ struct kv_client_call {
 /* A call as it was proposed. The strings are views. */
 struct kv_client_proposal {
     struct str key, last, command;
+    struct shared_buf *buffer; /* as in struct kv_proposal */
     usec_t deadline, grace, patience;
     bool is_repeatable, may_have_run, is_expendable;
     uint64_t cancel_group, local_term;
@@ -107,7 +109,8 @@ struct kv_client_batch {
     bool is_final;       /* the answer is final: no retry */
     bool is_superseded;  /* its repeatable calls were sent again elsewhere; its answer is ignored */
     bool has_local_term; /* one of its calls has a local_term */
-    struct buf data, keys; /* of its calls; sent.data is a view of data */
+    struct buf data, keys;          /* of its calls; sent.data is a view of data */
+    struct shared_buf *tail_buffer; /* has sent.data_tail; NULL: there is none */
     struct kv_client_call *call;
     size_t call_cap;
     usec_t deadline; /* earliest deadline of its calls */

@@ -57,7 +57,7 @@ void kv_client_delays_update(struct kv_client *c, const struct kv_client_batch *
     struct kv_client_loop *l = c->loop;
     struct kv_client_leader *leader = leader_ensure(c, &b->peer);
     usec_t lag = usec_min(b->sent.answer.lag, KV_WIRE_LAG_USEC_MAX);
-    uint64_t weight = b->data.n + (uint64_t)b->sent.count * CALL_BYTES;
+    uint64_t weight = b->data.n + b->sent.data_tail.n + (uint64_t)b->sent.count * CALL_BYTES;
     round_trip_update(c, leader,
                       usec_min(usec_until(b->sent_at, kv_client_now(c)), ROUND_TRIP_USEC_MAX));
     l->delays.round_trip = average(l->delays.round_trip, leader->round_trip, weight);

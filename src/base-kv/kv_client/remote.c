@@ -46,7 +46,13 @@ void kv_client_send_remote(struct kv_client *c, struct kv_client_batch *b,
         .data = b->sent.data,
     };
     out->n = 0;
-    kv_client_wire_propose_begin(&p, out);
+    kv_client_wire_propose_begin(&p, b->sent.data_tail.n, out);
+    struct str rest = p.data;
+    if (b->sent.data_tail.n > 0) {
+        buf_put_str(out, p.data);
+        rest = b->sent.data_tail;
+    }
+
     struct cluster_call call = {
         .peer = r->info.leader,
         .service = CLUSTER_SERVICE_KV,
@@ -54,7 +60,7 @@ void kv_client_send_remote(struct kv_client *c, struct kv_client_batch *b,
         .shard = r->shard,
         .timeout = timeout_of(c, b),
         .payload = buf_str(out),
-        .payload_tail = p.data,
+        .payload_tail = rest,
     };
     kv_client_counter_add(&c->loop->count.forward_count, b->sent.count);
     if (cluster_link_call(c->loop->conf.link, &call, on_remote_reply, b, NULL) != 0)

@@ -23,6 +23,7 @@ struct kv_batch {
     /* The commands as fields of a write batch (range_command_add). Valid until the replica has
      * taken the batch, as it copies them into its log entry. */
     struct str data;
+    struct str data_tail; /* further bytes of them: a large last command */
     uint32_t count;
     uint32_t first; /* free for the replica: index of the first command in its log entry */
     struct kv_wire_answer answer;

@@ -33,10 +33,10 @@ static const struct codec_layout propose_layout[] = {
     CODEC_LAYOUT(struct kv_wire_propose, PROPOSE_DATA, data),
 };
 
-void kv_client_wire_propose_begin(const struct kv_wire_propose *p, struct buf *out)
+void kv_client_wire_propose_begin(const struct kv_wire_propose *p, size_t tail_len, struct buf *out)
 {
     codec_layout_encode(out, KIND_PROPOSE, propose_layout, countof(propose_layout) - 1, p);
-    codec_record_bytes_begin(out, PROPOSE_DATA, p->data.n);
+    codec_record_bytes_begin(out, PROPOSE_DATA, p->data.n + tail_len);
 }
 
 uint32_t kv_client_wire_count_commands(struct str data)

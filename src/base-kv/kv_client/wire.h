@@ -50,8 +50,9 @@ struct kv_wire_propose {
     uint64_t patience; /* the same; older versions neither send nor read it */
     struct str data;   /* count fields in the format of range_command_add */
 };
-/* Appends everything except data, which follows at the end. */
-void kv_client_wire_propose_begin(const struct kv_wire_propose *p, struct buf *out);
+/* Appends everything except data, which follows at the end with tail_len further bytes. */
+void kv_client_wire_propose_begin(const struct kv_wire_propose *p, size_t tail_len,
+                                  struct buf *out);
 
 struct kv_wire_query {
     uint64_t store, tag;

@@ -6,18 +6,7 @@
  * 3. base <= applied <= applying <= commit <= last, and applying <= stable <= last. */
 #include "raft/raft_priv.h"
 
-/* The payloads of entries that were appended together; each entry with a payload holds one
- * reference. */
-struct raft_block {
-    uint32_t refs;
-    char data[];
-};
-
-static void block_unref(struct raft_block *b)
-{
-    if (b != NULL && --b->refs == 0)
-        mem_free(b);
-}
+#include "base/shared_buf.h"
 
 static struct raft_slot *slot_at(const struct raft_log *l, uint64_t index)
 {
@@ -110,19 +99,12 @@ static void ring_grow(struct raft_log *l, size_t need)
 
 void raft_log_append(struct raft_log *l, const struct raft_entry *e, size_t count)
 {
-    size_t bytes = 0;
-    uint32_t refs = 0;
-    for (size_t i = 0; i < count; i++) {
-        bytes += e[i].payload.n;
-        refs += e[i].payload.n > 0;
-    }
-    struct raft_block *block = NULL;
+    size_t copied_bytes = 0;
+    for (size_t i = 0; i < count; i++)
+        copied_bytes += e[i].buffer == NULL ? e[i].payload.n : 0;
     char *at = NULL;
-    if (refs > 0) {
-        block = mem_alloc(sizeof *block + bytes);
-        block->refs = refs;
-        at = block->data;
-    }
+    struct shared_buf *copies = copied_bytes > 0 ? shared_buf_new(copied_bytes, &at) : NULL;
+
     ring_grow(l, (size_t)(l->last + 1 - l->payload_first) + count);
     for (size_t i = 0; i < count; i++) {
         uint64_t term = e[i].term, index = ++l->last;
@@ -131,14 +113,21 @@ void raft_log_append(struct raft_log *l, const struct raft_entry *e, size_t coun
             l->run = mem_grow(l->run, &l->run_cap, l->run_count + 1, sizeof *l->run);
             l->run[l->run_count++] = (struct raft_run){index, term};
         }
-        size_t n = e[i].payload.n;
-        *slot_at(l, index) = (struct raft_slot){n > 0 ? block : NULL, at, (uint32_t)n, e[i].type};
-        if (n > 0) {
-            memcpy(at, e[i].payload.p, n);
-            at += n;
+
+        struct str payload = e[i].payload;
+        struct raft_slot *slot = slot_at(l, index);
+        *slot = (struct raft_slot){.n = (uint32_t)payload.n, .type = e[i].type};
+        l->payload_bytes += payload.n;
+        if (payload.n > 0 && e[i].buffer != NULL) {
+            slot->buffer = shared_buf_ref(e[i].buffer);
+            slot->p = payload.p;
+        } else if (payload.n > 0) {
+            slot->buffer = shared_buf_ref(copies);
+            slot->p = memcpy(at, payload.p, payload.n);
+            at += payload.n;
         }
     }
-    l->payload_bytes += bytes;
+    shared_buf_unref(copies);
 }
 
 /* Frees the payloads of the entries up to index; their terms stay known. A large ring is freed when
@@ -148,7 +137,7 @@ void raft_log_free_payloads(struct raft_log *l, uint64_t index)
     for (; l->payload_first <= index && l->payload_first <= l->last; l->payload_first++) {
         struct raft_slot *s = slot_at(l, l->payload_first);
         l->payload_bytes -= s->n;
-        block_unref(s->block);
+        shared_buf_unref(s->buffer);
     }
     if (l->payload_first > l->last && l->slot_cap > 64) {
         l->slot = mem_free(l->slot);
@@ -162,7 +151,7 @@ void raft_log_truncate(struct raft_log *l, uint64_t index)
     for (uint64_t i = l->last; i >= index && i >= l->payload_first; i--) {
         struct raft_slot *s = slot_at(l, i);
         l->payload_bytes -= s->n;
-        block_unref(s->block);
+        shared_buf_unref(s->buffer);
     }
     l->last = index - 1;
     if (l->payload_first > index)
@@ -208,7 +197,8 @@ struct raft_entry raft_log_entry(const struct raft_log *l, uint64_t index)
 {
     must(index >= l->payload_first && index <= l->last);
     const struct raft_slot *s = slot_at(l, index);
-    return (struct raft_entry){index, raft_log_term(l, index), str_view(s->p, s->n), s->type};
+    return (struct raft_entry){index, raft_log_term(l, index), str_view(s->p, s->n), s->type,
+                               s->buffer};
 }
 
 size_t raft_log_payload_len(const struct raft_log *l, uint64_t index)

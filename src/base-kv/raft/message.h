@@ -17,11 +17,15 @@ enum raft_entry_type {
     RAFT_ENTRY_NOOP = 2,   /* first entry of the term of a leader; without payload */
 };
 
+struct shared_buf;
+
 struct raft_entry {
     uint64_t index; /* starts at 1 */
     uint64_t term;
     struct str payload;
     uint8_t type; /* raft_entry_type */
+    /* Has the payload. A reference keeps it beyond this step. NULL: unknown, so it must be copied. */
+    struct shared_buf *buffer;
 };
 
 /* These numbers are used on the wire. */

@@ -163,6 +163,7 @@ enum raft_event_kind {
 struct raft_propose {
     const struct str *payload; /* `count` payloads, each of at most entry_bytes_max bytes */
     size_t count;
+    struct shared_buf *buffer; /* has all payloads, which are then not copied; may be NULL */
 };
 
 struct raft_read {
@@ -314,11 +315,9 @@ void raft_out_deinit(struct raft_out *out);
 /* ---- The replica. Only the files of raft use the fields; all others use the functions below.
  * ---- */
 
-struct raft_block; /* the payloads of one batch, shared by its entries */
-
 /* The payload and type of one entry in memory. */
 struct raft_slot {
-    struct raft_block *block; /* NULL: no payload */
+    struct shared_buf *buffer; /* of the entries that were appended together; NULL: no payload */
     const char *p;
     uint32_t n;
     uint8_t type;

@@ -14,7 +14,7 @@
 void raft_append_internal_entry(struct raft *r, struct raft_out *out, enum raft_entry_type type,
                                 struct str payload)
 {
-    struct raft_entry e = {0, r->hard.term, payload, (uint8_t)type};
+    struct raft_entry e = {0, r->hard.term, payload, (uint8_t)type, NULL};
     raft_log_append(&r->log, &e, 1);
     if (out->append_from == 0)
         out->append_from = r->log.last;
@@ -60,7 +60,7 @@ void raft_propose(struct raft *r, struct raft_out *out, const struct raft_propos
     if (p->count > countof(on_stack))
         e = mem_alloc(p->count * sizeof *e);
     for (size_t i = 0; i < p->count; i++)
-        e[i] = (struct raft_entry){0, r->hard.term, p->payload[i], RAFT_ENTRY_DATA};
+        e[i] = (struct raft_entry){0, r->hard.term, p->payload[i], RAFT_ENTRY_DATA, p->buffer};
     raft_log_append(&r->log, e, p->count);
     if (e != on_stack)
         mem_free(e);

@@ -48,6 +48,11 @@ void range_command_add(struct buf *out, struct str command)
     codec_record_bytes(out, TAG_COMMAND, command);
 }
 
+void range_command_add_begin(struct buf *out, size_t command_len)
+{
+    codec_record_bytes_begin(out, TAG_COMMAND, command_len);
+}
+
 /* Encodes a write batch that has no commands, only the marker of a backup. */
 void range_command_marker(struct buf *out, const struct range_command *c)
 {

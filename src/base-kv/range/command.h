@@ -72,6 +72,7 @@ struct range_command {
 /* Appends the header of a write batch to out. Then add each command with range_command_add. */
 void range_command_begin(struct buf *out, uint32_t boundary, uint64_t hlc);
 void range_command_add(struct buf *out, struct str command);
+void range_command_add_begin(struct buf *out, size_t command_len); /* its bytes must follow */
 
 /* Appends a new time for the whole batch. Every version reads the last one. */
 void range_command_set_time(struct buf *out, uint64_t hlc);

@@ -3,6 +3,7 @@
 #include "range/machine.h"
 
 #include "base/mem.h"
+#include "base/shared_buf.h"
 
 #define COPIED_TAIL_BYTES_MAX (64u << 10)
 
@@ -18,7 +19,8 @@ static size_t append_bytes(struct range_out *out, struct str s)
 void range_out_put(struct range_out *out, struct str key, struct str value)
 {
     out->row = mem_grow(out->row, &out->row_cap, out->row_count + 1, sizeof *out->row);
-    out->row[out->row_count++] = (struct range_row){.key_at = append_bytes(out, key),
+    size_t key_at = append_bytes(out, key); /* the value comes last, as a tail may extend it */
+    out->row[out->row_count++] = (struct range_row){.key_at = key_at,
                                                     .key_n = (uint32_t)key.n,
                                                     .value_at = append_bytes(out, value),
                                                     .value_n = (uint32_t)value.n};
@@ -28,6 +30,20 @@ void range_out_put_new(struct range_out *out, struct str key, struct str value)
 {
     range_out_put(out, key, value);
     out->row[out->row_count - 1].is_new = true;
+}
+
+void range_out_put_new_with_tail(struct range_out *out, struct str key, struct str head,
+                                 struct str tail)
+{
+    range_out_put_new(out, key, head);
+    struct range_row *row = &out->row[out->row_count - 1];
+    if (out->keeps_tails && tail.n >= SHARED_BUF_BYTES_MIN) {
+        row->tail = tail;
+        return;
+    }
+
+    (void)append_bytes(out, tail);
+    row->value_n += (uint32_t)tail.n;
 }
 
 void range_out_del(struct range_out *out, struct str key)
@@ -75,8 +91,11 @@ struct range_write range_out_row(const struct range_out *out, size_t i)
     must(i < out->row_count);
     const struct range_row *r = &out->row[i];
     return (struct range_write){bytes_at(out, r->key_at, r->key_n),
-                                bytes_at(out, r->value_at, r->value_n), r->is_del, r->is_new,
-                                r->is_copy};
+                                bytes_at(out, r->value_at, r->value_n),
+                                r->is_del,
+                                r->is_new,
+                                r->is_copy,
+                                r->tail};
 }
 
 struct str range_out_effect_get(struct range_out *out, size_t i)
@@ -96,6 +115,7 @@ void range_out_reset(struct range_out *out)
 {
     out->bytes.n = out->reply.n = 0;
     out->row_count = out->effect_count = 0;
+    out->keeps_tails = false;
     if (unlikely(out->joined.p != NULL))
         buf_deinit(&out->joined);
 }

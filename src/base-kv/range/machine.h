@@ -31,6 +31,8 @@ struct range_write {
     bool is_del;
     bool is_new;  /* there is no row with this key */
     bool is_copy; /* value is the key of another row, whose value is copied; only in a split */
+    /* Further bytes of the value, which lie in the command; only with keeps_tails. */
+    struct str tail;
 };
 
 /* The result of one command. Rows and effects are stored in `bytes` by offset, so that it can grow.
@@ -41,8 +43,10 @@ struct range_out {
         size_t key_at, value_at;
         uint32_t key_n, value_n;
         bool is_del, is_new, is_copy;
+        struct str tail;
     } * row;
     size_t row_count, row_cap;
+    bool keeps_tails; /* the host can refer to the command; range_out_reset clears this */
     struct buf reply; /* for the proposer, encoded by the machine; may be empty */
     /* Requests to the leader's host (deliver or announce something); they never change the
      * state. */
@@ -59,6 +63,9 @@ void range_out_put(struct range_out *out, struct str key, struct str value);
 /* Puts a row whose key certainly does not exist, such as one with a new number. If the row is
  * deleted soon, neither change reaches the disk. */
 void range_out_put_new(struct range_out *out, struct str key, struct str value);
+/* The same for a value that ends with a part of the command. A large message is then not copied. */
+void range_out_put_new_with_tail(struct range_out *out, struct str key, struct str head,
+                                 struct str tail);
 void range_out_del(struct range_out *out, struct str key);
 /* Copies the value of the row `from`, as it was before this split, to the row `to`. */
 void range_out_copy(struct range_out *out, struct str from, struct str to);

@@ -25,37 +25,97 @@ uint32_t crc_update_by_table(uint32_t crc, const void *p, size_t n)
     return ~crc;
 }
 
+/* Modulo the polynomial. The highest bit stands for 1, the next one for x. */
+static uint32_t multiply(uint32_t a, uint32_t b)
+{
+    uint32_t product = 0;
+    for (unsigned bit = 32; bit-- > 0;) {
+        product ^= BIT(a, bit, b);
+        b = b >> 1 ^ BIT(b, 0, 0x82F63B78u);
+    }
+    return product;
+}
+
+uint32_t crc_combine(uint32_t crc, uint32_t crc_of_bytes, size_t len)
+{
+    uint32_t factor = 0x80000000u >> 8; /* moves a remainder past one byte */
+    for (; len > 0; len >>= 1) {
+        if (len & 1)
+            crc = multiply(crc, factor);
+        factor = multiply(factor, factor);
+    }
+    return crc ^ crc_of_bytes;
+}
+
 #if defined(__x86_64__)
 #define HAS_INSTRUCTIONS __builtin_cpu_supports("sse4.2")
+#define WITH_INSTRUCTIONS __attribute__((target("sse4.2")))
 
-__attribute__((target("sse4.2"))) static uint32_t by_instructions(uint32_t crc, const uint8_t *p,
-                                                                  size_t n)
+WITH_INSTRUCTIONS static inline uint64_t add_word(uint64_t crc, uint64_t word)
 {
-    uint64_t c = crc;
-    for (; n >= 8; n -= 8, p += 8) {
-        uint64_t word;
-        memcpy(&word, p, 8);
-        c = __builtin_ia32_crc32di(c, word);
-    }
-    crc = (uint32_t)c;
-    while (n-- > 0)
-        crc = __builtin_ia32_crc32qi(crc, *p++);
-    return crc;
+    return __builtin_ia32_crc32di(crc, word);
+}
+
+WITH_INSTRUCTIONS static inline uint32_t add_byte(uint32_t crc, uint8_t byte)
+{
+    return __builtin_ia32_crc32qi(crc, byte);
 }
 #elif defined(__AARCH64EL__)
 #include <sys/auxv.h>
 #define HAS_INSTRUCTIONS (getauxval(AT_HWCAP) & HWCAP_CRC32) /* optional before ARMv8.1 */
+#define WITH_INSTRUCTIONS
 
 /* Before version 16, clang has the intrinsics only if the whole file may use the instructions. */
-static uint32_t by_instructions(uint32_t crc, const uint8_t *p, size_t n)
+static inline uint64_t add_word(uint64_t crc, uint64_t word)
 {
-    for (; n >= 8; n -= 8, p += 8) {
-        uint64_t word;
-        memcpy(&word, p, 8);
-        __asm__ volatile(".arch_extension crc\n\tcrc32cx %w0, %w0, %x1" : "+r"(crc) : "r"(word));
+    __asm__ volatile(".arch_extension crc\n\tcrc32cx %w0, %w0, %x1" : "+r"(crc) : "r"(word));
+    return crc;
+}
+
+static inline uint32_t add_byte(uint32_t crc, uint8_t byte)
+{
+    __asm__ volatile(".arch_extension crc\n\tcrc32cb %w0, %w0, %w1" : "+r"(crc) : "r"(byte));
+    return crc;
+}
+#endif
+
+#ifdef HAS_INSTRUCTIONS
+/* The instruction takes three cycles, but one can begin in each. So a long text goes in three stripes side by
+ * side. The remainder of a stripe is then moved past the next one, by a multiplication. */
+#define STRIPE_BYTES ((size_t)4096)
+#define STRIPE_FACTOR                                                                              \
+    0x35D73A62u /* x to the power of the bits of a stripe, modulo the polynomial */
+
+static uint32_t move_past_stripe(uint64_t crc)
+{
+    return multiply((uint32_t)crc, STRIPE_FACTOR);
+}
+
+static inline uint64_t word_at(const uint8_t *p)
+{
+    uint64_t word;
+    memcpy(&word, p, sizeof word);
+    return word;
+}
+
+WITH_INSTRUCTIONS static uint32_t by_instructions(uint32_t crc, const uint8_t *p, size_t n)
+{
+    uint64_t first = crc;
+    for (; n >= 3 * STRIPE_BYTES; n -= 3 * STRIPE_BYTES, p += 3 * STRIPE_BYTES) {
+        uint64_t second = 0, third = 0;
+        for (size_t at = 0; at < STRIPE_BYTES; at += 8) {
+            first = add_word(first, word_at(p + at));
+            second = add_word(second, word_at(p + STRIPE_BYTES + at));
+            third = add_word(third, word_at(p + 2 * STRIPE_BYTES + at));
+        }
+        first = move_past_stripe(move_past_stripe(first) ^ second) ^ third;
     }
+
+    for (; n >= 8; n -= 8, p += 8)
+        first = add_word(first, word_at(p));
+    crc = (uint32_t)first;
     while (n-- > 0)
-        __asm__ volatile(".arch_extension crc\n\tcrc32cb %w0, %w0, %w1" : "+r"(crc) : "r"(*p++));
+        crc = add_byte(crc, *p++);
     return crc;
 }
 #endif

@@ -186,7 +186,8 @@ static struct inbox_shared_message *shared_ensure(struct insert *insert,
         id.p[INBOX_SHARED_ID_LEN - 4]++;
     insert->shared =
         inbox_shared_new(m, insert->tenant, t->shared_bucket, buf_str(&id), insert->message);
-    range_out_put_new(insert->st->out, inbox_shared_key(m, insert->shared), insert->message);
+    range_out_put_new_with_tail(insert->st->out, inbox_shared_key(m, insert->shared), STR(""),
+                                insert->message);
     buf_deinit(&id);
     return insert->shared;
 }

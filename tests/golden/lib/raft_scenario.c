@@ -219,7 +219,7 @@ static void fetch(struct scenario *s, struct scenario_node *n, struct raft_fetch
     size_t count = 0;
     for (uint64_t i = f.first; i <= f.last && i > n->base && count < countof(e); i++, count++) {
         const struct scenario_entry *x = &n->disk[i - n->base - 1];
-        e[count] = (struct raft_entry){i, x->term, x->payload, x->type};
+        e[count] = (struct raft_entry){i, x->term, x->payload, x->type, NULL};
     }
     buf_printf(&s->trace, "%llu: reads back %llu..%llu for %llu\n", U(n->id), U(f.first), U(f.last),
                U(f.peer));

@@ -210,7 +210,7 @@ void group_disk_boot(struct group_node *n, struct raft_boot *b, struct buf *runs
         if (i == 0 || d->entry[i].term != term)
             buf_put(runs, &(struct raft_run){index, d->entry[i].term}, sizeof(struct raft_run));
         term = d->entry[i].term;
-        struct raft_entry e = {index, term, d->entry[i].payload.view, d->entry[i].type};
+        struct raft_entry e = {index, term, d->entry[i].payload.view, d->entry[i].type, NULL};
         if (e.type == RAFT_ENTRY_CONFIG && index > d->app.applied)
             buf_put(configs, &e, sizeof e);
     }

@@ -380,7 +380,7 @@ static void answer_fetch(struct delayed *l)
         if (count > 0 && bytes + x->payload.n > l->fetch.bytes_max)
             break;
         bytes += x->payload.n;
-        e[count++] = (struct raft_entry){i, x->term, x->payload.view, x->type};
+        e[count++] = (struct raft_entry){i, x->term, x->payload.view, x->type, NULL};
         buf_put_str(&data, x->payload.view);
     }
     size_t at = 0;
@@ -660,7 +660,7 @@ bool group_call(struct group_node *n, uint64_t op, enum linear_kind kind, uint8_
     for (size_t i = 1; i < countof(payload); i++)
         payload[i] = str_view(&filler, rng_below(&n->g->w.rng, sizeof filler + 1));
     struct raft_event ev = {.kind = RAFT_EV_PROPOSE};
-    ev.propose = (struct raft_propose){payload, count};
+    ev.propose = (struct raft_propose){payload, count, NULL};
     uint64_t index = n->raft.log.last + 1, term = n->raft.hard.term;
     bool leads = n->raft.role == RAFT_LEADER;
     w.index = index;

@@ -491,7 +491,7 @@ static void check_catch_up(struct run *p)
         for (size_t k = 0; k < countof(payload); k++)
             payload[k] = STR("0123456789");
         struct raft_event ev = {.kind = RAFT_EV_PROPOSE};
-        ev.propose = (struct raft_propose){payload, countof(payload)};
+        ev.propose = (struct raft_propose){payload, countof(payload), NULL};
         if (n != NULL)
             group_step(n, ev);
         world_run(&g->w, g->w.now + 5 * USEC_MSEC, NULL);

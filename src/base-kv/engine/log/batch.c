@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/mem.h"
+#include "base/shared_buf.h"
 #include "engine/log/log_priv.h"
 
 struct engine_log_batch *engine_log_batch_new(void)
@@ -14,6 +15,11 @@ struct engine_log_batch *engine_log_batch_free(struct engine_log_batch *b)
 {
     if (b == NULL)
         return NULL;
+    for (size_t i = 0; i < b->rec_count; i++) {
+        if (b->rec[i].tail != NULL)
+            shared_buf_unref(b->rec[i].tail->entry.buffer);
+        mem_free(b->rec[i].tail);
+    }
     buf_deinit(&b->body);
     mem_free(b->rec);
     return mem_free(b);
@@ -21,7 +27,7 @@ struct engine_log_batch *engine_log_batch_free(struct engine_log_batch *b)
 
 size_t engine_log_batch_bytes(const struct engine_log_batch *b)
 {
-    return b->body.n + b->rec_count * FRAME_RECORD;
+    return b->body.n + b->tail_bytes + b->rec_count * FRAME_RECORD;
 }
 
 /* Turns the bytes after `begin` into one record. */
@@ -31,7 +37,7 @@ static void close_record(struct engine_log_batch *b, uint64_t group, size_t begi
     must(group != GROUP_LOG || b->is_internal);
     b->rec = mem_grow(b->rec, &b->rec_cap, b->rec_count + 1, sizeof *b->rec);
     b->rec[b->rec_count++] =
-        (struct engine_frame_record){group, (uint32_t)(b->body.n - begin), NULL};
+        (struct engine_frame_record){.group = group, .len = (uint32_t)(b->body.n - begin)};
 }
 
 static void put_record(struct engine_log_batch *b, uint64_t group, const struct engine_record *r)
@@ -77,15 +83,44 @@ void engine_log_put_compact(struct engine_log_batch *b, uint64_t group, uint64_t
                    .kind = RECORD_COMPACT, .index = index, .term = term, .config = config});
 }
 
-void engine_log_put_entries(struct engine_log_batch *b, uint64_t group, uint64_t first,
-                            const struct engine_log_entry *entry, size_t count)
+static void put_copies(struct engine_log_batch *b, uint64_t group, uint64_t first,
+                       const struct engine_log_entry *entry, size_t count)
 {
-    must(first > 0);
     if (count == 0)
         return;
     size_t begin = b->body.n;
     engine_record_encode_entries(&b->body, RECORD_ENTRIES, first, entry, count);
     close_record(b, group, begin);
+}
+
+static void put_reference(struct engine_log_batch *b, uint64_t group, uint64_t index,
+                          const struct engine_log_entry *entry)
+{
+    must(shared_buf_has(entry->buffer, entry->data));
+    struct engine_log_tail *tail = mem_alloc(sizeof *tail);
+    *tail = (struct engine_log_tail){.index = index, .entry = *entry};
+    shared_buf_ref(entry->buffer);
+
+    size_t begin = b->body.n;
+    engine_record_encode_before_tail(&b->body, tail);
+    close_record(b, group, begin);
+    b->rec[b->rec_count - 1].tail = tail;
+    b->tail_bytes += entry->data.n;
+}
+
+void engine_log_put_entries(struct engine_log_batch *b, uint64_t group, uint64_t first,
+                            const struct engine_log_entry *entry, size_t count)
+{
+    must(first > 0);
+    size_t done = 0;
+    for (size_t i = 0; i < count; i++) {
+        if (entry[i].buffer == NULL || entry[i].data.n < SHARED_BUF_BYTES_MIN)
+            continue;
+        put_copies(b, group, first + done, entry + done, i - done);
+        put_reference(b, group, first + i, &entry[i]);
+        done = i + 1;
+    }
+    put_copies(b, group, first + done, entry + done, count - done);
 }
 
 void engine_log_put_record(struct engine_log_batch *b, uint64_t group,

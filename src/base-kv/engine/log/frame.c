@@ -92,10 +92,18 @@ void engine_frame_encode(uint32_t seed, uint64_t number, uint64_t synced,
     uint64_t body_len = 0;
     for (size_t i = 0; i < count; i++) {
         uint8_t *table_row = out + FRAME_HEAD + i * FRAME_RECORD;
+        uint32_t len = rec[i].len, crc = crc_update(crc_seed, rec[i].p, rec[i].len);
+        struct engine_log_tail *tail = rec[i].tail;
+        if (tail != NULL) {
+            tail->crc = crc_update(0, tail->entry.data.p, tail->entry.data.n);
+            crc = crc_combine(crc, tail->crc, tail->entry.data.n);
+            len += (uint32_t)tail->entry.data.n;
+        }
+
         store64(table_row, rec[i].group);
-        store32(table_row + 8, rec[i].len);
-        store32(table_row + 12, crc_update(crc_seed, rec[i].p, rec[i].len));
-        body_len += rec[i].len;
+        store32(table_row + 8, len);
+        store32(table_row + 12, crc);
+        body_len += len;
     }
     must(body_len <= UINT32_MAX && count <= UINT32_MAX);
     store32(out, FRAME_MAGIC);
@@ -263,7 +271,7 @@ bool engine_record_next_entry(struct engine_record_iter *w, struct engine_log_en
         } else if (f.tag == TAG_ENTRY_KIND && !f.is_bytes) {
             w->kind = (uint8_t)f.u64;
         } else if (f.tag == TAG_ENTRY && f.is_bytes) {
-            *out = (struct engine_log_entry){w->term, w->kind, f.bytes};
+            *out = (struct engine_log_entry){.term = w->term, .kind = w->kind, .data = f.bytes};
             return true;
         }
     }
@@ -287,6 +295,17 @@ void engine_record_encode_entries(struct buf *b, enum record_kind kind, uint64_t
             codec_record_u64(b, TAG_ENTRY_KIND, entry_kind = entry[i].kind);
         codec_record_bytes(b, TAG_ENTRY, entry[i].data);
     }
+}
+
+void engine_record_encode_before_tail(struct buf *b, const struct engine_log_tail *tail)
+{
+    const struct engine_log_entry *e = &tail->entry;
+    must(e->kind <= ENGINE_LOG_KIND_MAX && e->data.n <= ENGINE_LOG_ENTRY_MAX);
+    codec_record_begin(b, RECORD_ENTRIES, 1);
+    codec_record_u64(b, TAG_INDEX, tail->index);
+    codec_record_opt_u64(b, TAG_ENTRY_TERM, e->term);
+    codec_record_opt_u64(b, TAG_ENTRY_KIND, e->kind);
+    codec_record_bytes_begin(b, TAG_ENTRY, e->data.n);
 }
 
 /* Reads the next group of a group list. False at the end, or when its indexes are invalid. */

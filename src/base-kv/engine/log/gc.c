@@ -98,8 +98,8 @@ static int64_t read_run(struct gc *gc, const struct engine_group *g, size_t i)
         if (crc_update(0, to, len) != slot->crc)
             return -EBADMSG;
         gc->at[n] = gc->bytes.n;
-        gc->entry[n] =
-            (struct engine_log_entry){slot->term, (uint8_t)(slot->kind_len >> 28), {NULL, len}};
+        gc->entry[n] = (struct engine_log_entry){
+            slot->term, (uint8_t)(slot->kind_len >> 28), {NULL, len}, NULL};
         gc->bytes.n += len;
     }
     for (size_t k = 0; k < n; k++)

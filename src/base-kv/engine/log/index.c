@@ -364,6 +364,32 @@ int engine_index_apply(struct engine_log *log, const struct engine_record_locati
     return apply_to_group(log, g, where, &r, payload.p);
 }
 
+int engine_index_apply_tail(struct engine_log *log, const struct engine_record_location *where,
+                            uint64_t group, const struct engine_log_tail *tail)
+{
+    struct engine_group *g = engine_index_find(log, group);
+    if (g == NULL)
+        return -EBADMSG;
+    g->frame = where->frame;
+    if (g->is_damaged)
+        return 0;
+    if (tail->index <= g->floor_index || tail->index > g->last + 1)
+        return -EBADMSG;
+
+    slots_truncate(log, g, tail->index);
+    struct engine_slot *s = slot_ensure(g, tail->index);
+    if (s == NULL)
+        return -EBADMSG;
+
+    const struct engine_log_entry *e = &tail->entry;
+    slot_set(log, g, s,
+             &(struct engine_slot){where->segment, where->at,
+                                   (uint32_t)e->kind << 28 | (uint32_t)e->data.n, tail->crc,
+                                   e->term});
+    g->last = tail->index;
+    return 0;
+}
+
 bool engine_index_has_all_entries(const struct engine_group *g)
 {
     if (g->last < g->floor_index || g->count != g->last - g->floor_index)

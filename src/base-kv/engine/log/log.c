@@ -270,7 +270,7 @@ int engine_log_read(struct engine_log *log, const struct engine_log_read_request
         r = copy_entry(log, &pinned[i], to);
         entry[i] =
             (struct engine_log_entry){pinned[i].slot.term, (uint8_t)(pinned[i].slot.kind_len >> 28),
-                                      str_view(to, engine_slot_len(&pinned[i].slot))};
+                                      str_view(to, engine_slot_len(&pinned[i].slot)), NULL};
         bytes->n += engine_slot_len(&pinned[i].slot);
     }
     unpin_entries(log, pinned, n);

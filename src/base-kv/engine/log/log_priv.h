@@ -92,10 +92,18 @@ must_use int engine_segment_head_decode(const uint8_t in[SEGMENT_HEAD],
                                         struct engine_segment_head *out);
 uint32_t engine_segment_seed(const struct engine_segment_head *h);
 
+/* A large entry has a record of its own. Its data end that record, and are written from their buffer. */
+struct engine_log_tail {
+    uint64_t index;
+    struct engine_log_entry entry;
+    uint32_t crc; /* of the data; engine_frame_encode sets it */
+};
+
 struct engine_frame_record {
     uint64_t group;
-    uint32_t len;
+    uint32_t len; /* without the tail */
     const void *p;
+    struct engine_log_tail *tail; /* NULL: none */
 };
 
 /* Writes head and table (FRAME_HEAD + count * FRAME_RECORD bytes) for these records to out. */
@@ -133,6 +141,8 @@ void engine_record_group_list_put(struct buf *b, const struct engine_listed_grou
 bool engine_record_group_list_next(struct engine_record_iter *w, struct engine_listed_group *out);
 
 void engine_record_encode(struct buf *b, const struct engine_record *r);
+/* Leaves out the data of the entry. */
+void engine_record_encode_before_tail(struct buf *b, const struct engine_log_tail *tail);
 void engine_record_encode_entries(struct buf *b, enum record_kind kind, uint64_t first,
                                   const struct engine_log_entry *entry, size_t count);
 
@@ -237,6 +247,7 @@ struct engine_log_batch {
     struct buf body;
     struct engine_frame_record *rec; /* p is set when the frame is written */
     size_t rec_count, rec_cap;
+    size_t tail_bytes;
     void *owner;
     uint64_t tag;
     bool is_synced;
@@ -260,6 +271,11 @@ struct engine_record_location {
     bool is_recovery;
     uint64_t frame;
 };
+
+/* Like engine_index_apply for a record with a tail that was just written. where->at: of the tail. */
+must_use int engine_index_apply_tail(struct engine_log *log,
+                                     const struct engine_record_location *where, uint64_t group,
+                                     const struct engine_log_tail *tail);
 
 /* Applies one record to the index. During recovery (is_recovery), records may refer to data that a
  * later GROUP or MOVED record supplies. Returns 0, or -EBADMSG when the record contradicts the

@@ -163,10 +163,10 @@ static int64_t group_put(struct reading *r, struct engine_log_batch *b, uint8_t 
             continue;
         for (; next < e->index; filler_count++)
             engine_log_put_entries(b, g->group, next++,
-                                   &(struct engine_log_entry){term, filler, STR("")}, 1);
+                                   &(struct engine_log_entry){term, filler, STR(""), NULL}, 1);
         term = e->term;
         engine_log_put_entries(b, g->group, next++,
-                               &(struct engine_log_entry){term, e->kind, e->data.view}, 1);
+                               &(struct engine_log_entry){term, e->kind, e->data.view, NULL}, 1);
     }
     /* The vote of the last term may be lost. */
     engine_log_put_hard(b, g->group,

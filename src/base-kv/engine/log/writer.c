@@ -38,19 +38,27 @@ static int build_frame_iov(struct engine_log *log, const struct engine_segment *
 {
     static const uint8_t pad[FRAME_ALIGN];
     log->rec = mem_grow(log->rec, &log->rec_cap, records + 1, sizeof *log->rec);
-    log->iov = mem_grow(log->iov, &log->iov_cap, count + 2, sizeof *log->iov);
+    log->iov = mem_grow(log->iov, &log->iov_cap, count + 2 * records + 2, sizeof *log->iov);
     size_t n = 0, iovs = 1, bytes = FRAME_HEAD + records * FRAME_RECORD;
     log->scratch.n = 0;
     uint8_t *head = buf_reserve(&log->scratch, bytes);
     for (const struct engine_log_batch *b = first; count > 0; b = b->next, count--) {
-        size_t at = 0;
+        size_t at = 0, listed = 0;
         for (size_t i = 0; i < b->rec_count; i++, n++) {
             log->rec[n] = b->rec[i];
             log->rec[n].p = b->body.p + at;
             at += b->rec[i].len;
+            if (b->rec[i].tail == NULL)
+                continue;
+
+            struct str data = b->rec[i].tail->entry.data;
+            log->iov[iovs++] = (struct iovec){b->body.p + listed, at - listed};
+            log->iov[iovs++] = (struct iovec){(void *)(uintptr_t)data.p, data.n};
+            listed = at;
         }
-        log->iov[iovs++] = (struct iovec){b->body.p, b->body.n};
-        bytes += b->body.n;
+        if (listed < b->body.n)
+            log->iov[iovs++] = (struct iovec){b->body.p + listed, b->body.n - listed};
+        bytes += b->body.n + b->tail_bytes;
     }
     engine_frame_encode(s->seed, log->frame_number + 1, log->synced, log->rec, n, head);
     log->iov[0] = (struct iovec){head, FRAME_HEAD + records * FRAME_RECORD};
@@ -69,18 +77,25 @@ static void publish_batches(struct engine_log *log, struct engine_log_batch *fir
     uint64_t at = s->used + FRAME_HEAD + records * FRAME_RECORD;
     s->frames_end = s->used += len;
     for (struct engine_log_batch *b = first; count > 0; b = b->next, count--) {
-        size_t begin = 0;
-        for (size_t i = 0; i < b->rec_count; i++) {
-            struct engine_record_location where = {s->number, (uint32_t)(at + begin), false,
+        const uint8_t *body = b->body.p;
+        for (const struct engine_frame_record *r = b->rec; r < b->rec + b->rec_count; r++) {
+            struct engine_record_location where = {s->number, (uint32_t)at, false,
                                                    log->frame_number};
-            int bad = engine_index_apply(log, &where, b->rec[i].group,
-                                         str_view(b->body.p + begin, b->rec[i].len));
-            /* fails when the owner of the group contradicts its own earlier records */
-            must(bad == 0);
-            begin += b->rec[i].len;
+            int bad;
+            if (r->tail != NULL) {
+                where.at += r->len;
+                bad = engine_index_apply_tail(log, &where, r->group, r->tail);
+                at += r->tail->entry.data.n;
+            } else {
+                bad = engine_index_apply(log, &where, r->group, str_view(body, r->len));
+            }
+            must(bad ==
+                 0); /* fails when the owner of the group contradicts its own earlier records */
+
+            body += r->len;
+            at += r->len;
         }
         log->stats.batches += !b->is_internal;
-        at += b->body.n;
     }
     log->stats.writes++;
     log->stats.written_bytes += len;

@@ -1,10 +1,11 @@
 /* Encodes the changes of a batch.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
+#include "base/shared_buf.h"
 #include "codec/cursor.h"
 #include "engine/tables/table_priv.h"
 
-enum op { OP_PUT, OP_DEL, OP_PUT_NEW };
+enum op { OP_PUT, OP_DEL, OP_PUT_NEW, OP_PUT_NEW_WITH_TAIL /* a struct str follows the value */ };
 
 struct engine_batch *engine_batch_new(void)
 {
@@ -20,13 +21,16 @@ struct engine_batch *engine_batch_free(struct engine_batch *b)
 {
     if (b == NULL)
         return NULL;
+    for (size_t i = 0; i < b->buffer_count; i++)
+        shared_buf_unref(b->buffer[i]);
+    mem_free(b->buffer);
     buf_deinit(&b->ops);
     return mem_free(b);
 }
 
 size_t engine_batch_bytes(const struct engine_batch *b)
 {
-    return b->ops.n;
+    return b->ops.n + (b->buffer_bytes > b->tail_bytes ? b->buffer_bytes : b->tail_bytes);
 }
 
 /* Appends the key as the table stores it: tag, space (only for data rows and dropped spans),
@@ -83,6 +87,23 @@ void engine_batch_put_new(struct engine_batch *b, uint64_t space, struct str key
     batch_put(b, OP_PUT_NEW, TAG_DATA, space, key, value);
 }
 
+void engine_batch_put_new_with_tail(struct engine_batch *b, uint64_t space, struct str key,
+                                    struct engine_tailed value)
+{
+    must(shared_buf_has(value.buffer, value.tail));
+    batch_put(b, OP_PUT_NEW_WITH_TAIL, TAG_DATA, space, key, value.head);
+    buf_put(&b->ops, &value.tail, sizeof value.tail);
+
+    /* The batch keeps the whole buffer alive. And a tail that is in many rows is written for each. */
+    if (b->buffer_count == 0 || b->buffer[b->buffer_count - 1] != value.buffer) {
+        b->buffer =
+            mem_grow(b->buffer, &b->buffer_cap, b->buffer_count + 1, sizeof(struct shared_buf *));
+        b->buffer[b->buffer_count++] = shared_buf_ref(value.buffer);
+        b->buffer_bytes += shared_buf_str(value.buffer).n;
+    }
+    b->tail_bytes += value.tail.n;
+}
+
 void engine_batch_del(struct engine_batch *b, uint64_t space, struct str key)
 {
     batch_del(b, TAG_DATA, space, key);
@@ -125,9 +146,12 @@ bool engine_batch_next(const struct engine_batch *b, size_t *at, struct engine_c
         return false;
     enum op op = (enum op)codec_cursor_u8(&c);
     out->is_del = op == OP_DEL;
-    out->is_new = op == OP_PUT_NEW;
+    out->is_new = op == OP_PUT_NEW || op == OP_PUT_NEW_WITH_TAIL;
     out->key = codec_cursor_sized(&c);
     out->value = out->is_del ? (struct str){0} : codec_cursor_sized(&c);
+    out->tail = (struct str){0};
+    if (unlikely(op == OP_PUT_NEW_WITH_TAIL))
+        memcpy(&out->tail, codec_cursor_bytes(&c, sizeof out->tail).p, sizeof out->tail);
     must(!c.bad);
     *at = (size_t)(c.p - b->ops.p);
     return true;

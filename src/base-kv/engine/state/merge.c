@@ -66,13 +66,36 @@ void engine_merge_add(struct engine_merge *m, const struct engine_batch *b)
     } while (count == READ_AHEAD);
 }
 
+/* Only here is a large message copied, and only if nobody has acknowledged it meanwhile. */
+static void join_tails(struct engine_merge *m, size_t bytes)
+{
+    (void)buf_reserve(&m->joined, bytes);
+    for (struct engine_change *c = m->change; c < m->change + m->count; c++) {
+        if (c->tail.n == 0)
+            continue;
+
+        size_t at = m->joined.n;
+        buf_put_str(&m->joined, c->value);
+        buf_put_str(&m->joined, c->tail);
+        c->value = str_view(m->joined.p + at, m->joined.n - at);
+        c->tail.n = 0;
+    }
+}
+
 void engine_merge_end(struct engine_merge *m)
 {
-    size_t n = 0;
-    for (size_t i = 0; i < m->count; i++)
-        if (!is_noop(&m->change[i]))
-            m->change[n++] = m->change[i];
+    size_t n = 0, joined_bytes = 0;
+    for (size_t i = 0; i < m->count; i++) {
+        const struct engine_change *c = &m->change[i];
+        if (is_noop(c))
+            continue;
+        joined_bytes += c->tail.n > 0 ? c->value.n + c->tail.n : 0;
+        m->change[n++] = *c;
+    }
+
     m->count = n;
+    if (joined_bytes > 0)
+        join_tails(m, joined_bytes);
 }
 
 /* Keeps the memory for the next use, but frees it when only a small part was used. */
@@ -81,12 +104,14 @@ void engine_merge_clear(struct engine_merge *m)
     if (m->map.count < m->map.cap / 16)
         engine_merge_deinit(m);
     map_clear(&m->map);
+    buf_deinit(&m->joined);
     m->count = m->put_count = m->del_count = 0;
 }
 
 void engine_merge_deinit(struct engine_merge *m)
 {
     map_deinit(&m->map);
+    buf_deinit(&m->joined);
     m->change = mem_free(m->change);
     m->count = m->cap = 0;
 }

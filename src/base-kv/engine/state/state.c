@@ -67,7 +67,7 @@ static bool may_hold(const struct engine_state *s)
 static void enqueue_locked(struct engine_state *s, struct job *j)
 {
     bool was_empty = s->first == NULL, could_hold = may_hold(s);
-    uint64_t bytes = j->batch != NULL ? j->batch->ops.n : 0;
+    uint64_t bytes = j->batch != NULL ? engine_batch_bytes(j->batch) : 0;
     atomic_fetch_add_explicit(&s->queue_bytes, bytes, memory_order_relaxed);
     if (is_awaited(j))
         atomic_fetch_add(&s->awaited_count, 1);
@@ -287,7 +287,7 @@ static void complete_jobs(struct engine_state *s, size_t n, int result)
         s->waiting = j->next;
         if (!j->is_internal)
             s->done[posted++] = (struct engine_state_done){j->owner, j->tag, result, j->view};
-        bytes += j->batch != NULL ? j->batch->ops.n : 0;
+        bytes += j->batch != NULL ? engine_batch_bytes(j->batch) : 0;
         if (is_awaited(j))
             atomic_fetch_sub(&s->awaited_count, 1);
         if (j->kind == JOB_VIEW)
@@ -329,9 +329,9 @@ static int write_waiting_batches(struct engine_state *s, size_t *out_count)
     uint64_t bytes = 0, bytes_max = atomic_load(&s->hold_bytes);
     size_t n = 0;
     for (struct job *j = s->waiting; j != NULL && j->kind == JOB_WRITE; j = j->next) {
-        if (n > 0 && (s->conf.is_inline || bytes + j->batch->ops.n > bytes_max))
+        if (n > 0 && (s->conf.is_inline || bytes + engine_batch_bytes(j->batch) > bytes_max))
             break;
-        bytes += j->batch->ops.n;
+        bytes += engine_batch_bytes(j->batch);
         engine_merge_add(&s->merge, j->batch);
         n++;
     }

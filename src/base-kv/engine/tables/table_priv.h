@@ -29,7 +29,8 @@ struct engine_cursor;
 struct engine_change {
     struct str key, value;
     bool is_del;
-    bool is_new; /* the table has no row with this key */
+    bool is_new;     /* the table has no row with this key */
+    struct str tail; /* further bytes of the value; a table gets no such change */
 };
 
 struct engine_row {
@@ -124,6 +125,9 @@ void engine_cond_init(pthread_cond_t *cond); /* with that clock */
 struct engine_batch {
     /* per change: operation, varint length of the key, key, varint length of the value, value */
     struct buf ops;
+    struct shared_buf **buffer; /* of the tails */
+    size_t buffer_count, buffer_cap;
+    size_t buffer_bytes, tail_bytes;
 };
 
 /* Appends a complete key. space is used only for rows and dropped spans. */
@@ -145,6 +149,7 @@ struct engine_merge {
     size_t count, cap;
     size_t put_count, del_count; /* of all added changes */
     struct map map;
+    struct buf joined; /* the values that had a tail */
 };
 void engine_merge_add(struct engine_merge *m, const struct engine_batch *b);
 void engine_merge_end(struct engine_merge *m);

@@ -114,8 +114,9 @@ static int read_config_entries(struct kv *kv, uint64_t group, uint64_t from, uin
             if (part[i].kind != RAFT_ENTRY_CONFIG)
                 continue;
             out->entry = mem_grow(out->entry, &out->cap, out->count + 1, sizeof *out->entry);
-            out->entry[out->count++] = (struct raft_entry){
-                from + i, part[i].term, arena_dup(&out->payloads, part[i].data), part[i].kind};
+            out->entry[out->count++] =
+                (struct raft_entry){from + i, part[i].term, arena_dup(&out->payloads, part[i].data),
+                                    part[i].kind, NULL};
         }
         from += n;
     }

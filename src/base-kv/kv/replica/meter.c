@@ -72,10 +72,11 @@ void kv_meter_count(struct kv_replica *r, const struct range_out *out)
     struct kv_meter *m = &r->meter;
     m->work += WORK_UNIT;
     for (size_t i = 0; i < out->row_count; i++) {
-        int64_t work = WORK_UNIT + (out->row[i].is_del ? 0 : (int64_t)out->row[i].value_n);
+        size_t value_len = out->row[i].value_n + out->row[i].tail.n;
+        int64_t work = WORK_UNIT + (out->row[i].is_del ? 0 : (int64_t)value_len);
 
         /* After a split, both halves would write a message for a whole fleet. */
-        if (out->row[i].value_n > WORK_UNIT &&
+        if (value_len > WORK_UNIT &&
             range_row_is_common(r->home->store->conf.ops, range_out_row(out, i).key))
             continue;
 

@@ -6,13 +6,18 @@
  * 2. Every accepted batch is answered once, with kv_batch_done.
  * 3. A small entry waits for further commands while all that it has are patient.
  * 4. A range whose waits bring no further commands stops waiting for a while. */
+#include "base/shared_buf.h"
 #include "kv/requests/requests_priv.h"
 #include "net/pace.h"
 
 /* If a range has this many entries that are logged but not applied, further commands wait and share
  * the next entry. This is how batches form under load. Two entries keep both the disk and the
  * network busy. */
-#define IN_FLIGHT_MAX 2
+#define IN_FLIGHT_BUSY 2
+/* With syncs of 8 ms, a command would wait for one of those two, then for the sync in progress, and then for its
+ * own. So a further entry may follow at each beat. */
+#define IN_FLIGHT_MAX 16
+#define AHEAD_BYTES_MAX (256u << 10)
 /* A sync writes whole blocks of 4 KiB, so a larger entry would save little. */
 #define PATIENT_BYTES_MAX (32u << 10)
 /* So many commands share the cost of an entry well enough to leave with the next beat. */
@@ -47,6 +52,17 @@ static struct kv_entry *entry_new(struct kv_replica *r)
     list_push_back(&r->requests.queued, &e->link);
     kv_propose_soon(r);
     return e;
+}
+
+static struct str payload_of(const struct kv_entry *e)
+{
+    return e->large_payload != NULL ? shared_buf_str(e->large_payload) : buf_str(&e->payload);
+}
+
+static void payload_free(struct kv_entry *e)
+{
+    buf_deinit(&e->payload);
+    e->large_payload = shared_buf_unref(e->large_payload);
 }
 
 static bool is_awaited(const struct kv_replica *r, const struct kv_entry *e)
@@ -109,11 +125,13 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
     }
     if (b->is_saturated)
         r->loop->kv->saturated_at = kv_loop_now(r->loop);
-    struct kv_entry *e = entry_with_room(r, b->data.n);
+    size_t bytes = b->data.n + b->data_tail.n;
+    struct kv_entry *e = entry_with_room(r, bytes);
     buf_put_str(&e->payload, b->data);
+    buf_put_str(&e->payload, b->data_tail);
     b->first = e->count;
     e->count += b->count;
-    r->requests.queued_bytes += b->data.n;
+    r->requests.queued_bytes += bytes;
     list_del(&b->link);
     list_push_back(&e->batches, &b->link);
 
@@ -158,7 +176,7 @@ void kv_entry_answer(struct kv_replica *r, struct kv_entry *e, enum outcome stat
     if (r->command.entry == e)
         r->command.entry = NULL;
     list_del(&e->link);
-    buf_deinit(&e->payload);
+    payload_free(e);
     mem_free(e);
 }
 
@@ -224,7 +242,7 @@ const struct kv_entry *kv_propose_on_appended(struct kv_replica *r, const struct
 {
     struct kv_entry *e = r->requests.current;
     r->requests.current = NULL;
-    r->requests.queued_bytes = kv_excess(r->requests.queued_bytes, e->payload.n);
+    r->requests.queued_bytes = kv_excess(r->requests.queued_bytes, payload_of(e).n);
     e->index = out->index;
     e->term = out->term;
     r->requests.last_at = kv_loop_now(r->loop);
@@ -232,7 +250,7 @@ const struct kv_entry *kv_propose_on_appended(struct kv_replica *r, const struct
     if (is_awaited(r, e))
         r->requests.last_awaited_at = r->requests.last_at;
     judge_wait(r, e);
-    buf_deinit(&e->payload);
+    payload_free(e);
     list_del(&e->link);
     list_push_back(&r->requests.appended, &e->link);
     must(r->requests.in_flight_count < IN_FLIGHT_MAX); /* invariant 19 */
@@ -258,8 +276,8 @@ static void on_next_turn(void *arg, usec_t now)
     kv_propose_soon_if_queued(arg);
 }
 
-/* A large entry has been copied several times on its way here, and the log and each follower get further
- * copies. Together these would make one long turn. */
+/* A large entry has been copied on its way here, and each follower gets a further copy.
+ * Together these would make one long turn. */
 static bool waits_for_next_turn(struct kv_replica *r, struct kv_entry *e)
 {
     usec_t now = kv_loop_now(r->loop);
@@ -269,6 +287,18 @@ static bool waits_for_next_turn(struct kv_replica *r, struct kv_entry *e)
     e->put_off_at = now;
     net_timer_set(r->loop->net, &r->requests.turn_timer, now + 1);
     return true;
+}
+
+/* A large entry shows that the disk or the network is the limit, so it would gain nothing by going ahead. */
+static bool waits_for_earlier_entries(struct kv_replica *r, const struct kv_entry *e)
+{
+    struct kv_requests_replica *q = &r->requests;
+    if (q->in_flight_count < IN_FLIGHT_BUSY)
+        return false;
+
+    bool is_large = e->payload.n >= AHEAD_BYTES_MAX || e->link.next != &q->queued;
+    return is_large ||
+           net_pace_defer_batch(r->loop->net, &q->beat, q->last_at, net_pace_beat(r->loop->net));
 }
 
 /* The entry that may be proposed now, or NULL. */
@@ -290,17 +320,23 @@ struct kv_entry *kv_propose_next(struct kv_replica *r)
             patience = 0;
     }
 
-    if (!net_pace_defer_batch(r->loop->net, &q->beat, previous_at, patience))
-        return e;
-    e->has_waited = is_awaited(r, e);
-    return NULL;
+    if (net_pace_defer_batch(r->loop->net, &q->beat, previous_at, patience)) {
+        e->has_waited = is_awaited(r, e);
+        return NULL;
+    }
+    return waits_for_earlier_entries(r, e) ? NULL : e;
 }
 
 /* Returns the payload of that entry. kv_propose_on_appended or kv_propose_on_refused must follow. */
-struct str kv_propose_offer(struct kv_replica *r)
+struct str kv_propose_offer(struct kv_replica *r, struct shared_buf **out_buffer)
 {
-    r->requests.current = list_first(&r->requests.queued, struct kv_entry, link);
-    return buf_str(&r->requests.current->payload);
+    struct kv_entry *e = r->requests.current =
+        list_first(&r->requests.queued, struct kv_entry, link);
+    if (e->payload.n >= SHARED_BUF_BYTES_MIN)
+        e->large_payload = shared_buf_take(&e->payload);
+
+    *out_buffer = e->large_payload;
+    return payload_of(e);
 }
 
 /* Later entries and batches must not overtake the refused one, so they fail too. */

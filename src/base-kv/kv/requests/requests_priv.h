@@ -8,6 +8,7 @@
 struct kv_entry {
     struct list link;
     struct buf payload;
+    struct shared_buf *large_payload; /* in its place, from the offer on */
     struct list batches;
     uint32_t count;               /* of commands */
     uint32_t boundary;            /* the boundary version in the payload */
@@ -37,7 +38,7 @@ void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum out
 /* How long the followers may lack the commit index. */
 usec_t kv_propose_commit_patience(const struct kv_replica *r);
 struct kv_entry *kv_propose_next(struct kv_replica *r);
-struct str kv_propose_offer(struct kv_replica *r);
+struct str kv_propose_offer(struct kv_replica *r, struct shared_buf **out_buffer);
 void kv_propose_on_refused(struct kv_replica *r, int raft_outcome);
 void kv_propose_command_first(struct kv_replica *r);
 

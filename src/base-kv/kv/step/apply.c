@@ -32,24 +32,27 @@ static void refuse_rows(struct kv_replica *r, const struct range_apply *in, stru
 }
 
 /* Adds the rows that a command changed to the engine batch of this turn. */
-static void put_rows(struct kv_replica *r, const struct range_out *out)
+static void put_rows(struct kv_replica *r, const struct range_out *out, struct shared_buf *entry)
 {
     struct engine_batch *rows = out->row_count ? kv_home_batch(r->home) : NULL;
     for (size_t i = 0; i < out->row_count; i++) {
         struct range_write w = range_out_row(out, i);
-        r->size.written_bytes += w.key.n + (w.is_del ? 0 : w.value.n);
+        r->size.written_bytes += w.key.n + (w.is_del ? 0 : w.value.n + w.tail.n);
         r->size.added_rows += w.is_new;
         r->size.deleted_rows += w.is_del;
         if (range_row_is_common(r->home->store->conf.ops, w.key)) {
             if (w.is_del)
                 r->size.common.deleted_rows++;
             else
-                r->size.common.new_bytes += w.key.n + w.value.n;
+                r->size.common.new_bytes += w.key.n + w.value.n + w.tail.n;
         }
 
         uint64_t space = kv_space_map_lookup(&r->spaces, w.key);
         if (w.is_del)
             engine_batch_del(rows, space, w.key);
+        else if (unlikely(w.tail.n > 0))
+            engine_batch_put_new_with_tail(rows, space, w.key,
+                                           (struct engine_tailed){w.value, w.tail, entry});
         else if (w.is_new)
             engine_batch_put_new(rows, space, w.key, w.value);
         else
@@ -98,10 +101,11 @@ static void apply_commands(struct kv_replica *r, const struct raft_entry *entry,
     must(r->range.frozen == 0 && c->hlc == r->range.hlc); /* invariants 18 and 15 */
     while (range_command_next(c, &in.command)) {
         range_out_reset(out);
+        out->keeps_tails = entry->buffer != NULL;
         ops->apply(r->machine, &in, out);
         if (!range_contains_rows(&r->range, out))
             refuse_rows(r, &in, out);
-        put_rows(r, out);
+        put_rows(r, out, entry->buffer);
         struct kv_batch *b = batch_at(proposal, &at, in.sub);
         if (b)
             buf_put_sized(&b->reply, buf_str(&out->reply));
@@ -225,7 +229,9 @@ static void defer_entry(struct kv_replica *r, const struct raft_entry *entry)
         return; /* the snapshot that is being loaded contains it */
     r->loading.deferred = mem_grow(r->loading.deferred, &r->loading.deferred_cap,
                                    r->loading.deferred_count + 1, sizeof(struct raft_entry *));
-    r->loading.deferred[r->loading.deferred_count++] = STR_PACK(entry, &entry->payload);
+    struct raft_entry *copy = STR_PACK(entry, &entry->payload);
+    copy->buffer = NULL;
+    r->loading.deferred[r->loading.deferred_count++] = copy;
 }
 
 /* After a series of entries: tells the host that the effects are complete, reports a replica that

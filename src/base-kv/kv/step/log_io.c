@@ -67,7 +67,7 @@ void kv_log_persist(struct kv_replica *r, const struct raft_persist *p)
         uint64_t first = p->entry[at].index;
         for (; n < countof(part) && at < p->entry_count; n++, at++) {
             const struct raft_entry *e = &p->entry[at];
-            part[n] = (struct engine_log_entry){e->term, e->type, e->payload};
+            part[n] = (struct engine_log_entry){e->term, e->type, e->payload, e->buffer};
             r->log.bytes += e->payload.n + KV_LOG_ENTRY_OVERHEAD;
             r->home->unsynced_log_bytes += e->payload.n;
         }
@@ -197,7 +197,7 @@ static void pass_entries_to_raft(struct fetch_job *f)
     struct raft_entry entry[countof(f->entry)];
     for (size_t i = 0; i < f->count; i++)
         entry[i] = (struct raft_entry){f->want.first + i, f->entry[i].term, f->entry[i].data,
-                                       f->entry[i].kind};
+                                       f->entry[i].kind, NULL};
     struct raft_event ev = {
         .kind = RAFT_EV_FETCHED,
         .fetched = {f->want.peer, f->want.first, entry, f->result == 0 ? f->count : 0}};

@@ -213,8 +213,9 @@ void kv_step_requests(struct kv_replica *r)
     const struct kv_entry *e;
     kv_step_read_index(r, kv_read_take_new(r));
     while ((e = kv_propose_next(r)) && !kv_cut_is_paused(r, e)) {
-        struct str payload = kv_propose_offer(r);
-        struct raft_event ev = {.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1}};
+        struct shared_buf *buffer;
+        struct str payload = kv_propose_offer(r, &buffer);
+        struct raft_event ev = {.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1, buffer}};
         int outcome = kv_replica_step(r, &ev).outcome;
         if (outcome != RAFT_OK)
             kv_propose_on_refused(r, outcome);

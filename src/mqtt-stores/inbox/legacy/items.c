@@ -24,7 +24,7 @@ void inbox_legacy_item_append(struct inbox_apply_ctx *st, struct inbox_session *
     inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
     inbox_put_u64(v, INBOX_TAG(message_row, exchange), item->exchange);
     inbox_put_u64(v, INBOX_TAG(message_row, floor), item->floor);
-    inbox_message_row_end(v, content);
+    buf_put_str(v, inbox_message_row_end(v, content));
     range_out_put_new(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_OLD_MESSAGE, s->next++),
                       buf_str(v));
 }

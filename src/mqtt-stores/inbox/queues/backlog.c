@@ -164,10 +164,10 @@ uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *
     inbox_put_u64(v, INBOX_TAG(message_row, offset), l->end_offset);
     if (inbox_session_named(s) != NULL)
         inbox_put_u64(v, INBOX_TAG(message_row, hlc), st->in->hlc);
-    inbox_message_row_end(v, content);
-    range_out_put_new(st->out, inbox_backlog_key(st->m, s, seq), buf_str(v));
+    struct str tail = inbox_message_row_end(v, content);
+    range_out_put_new_with_tail(st->out, inbox_backlog_key(st->m, s, seq), buf_str(v), tail);
     if (l->group != NULL)
-        inbox_recent_add(st, s, seq, buf_str(v));
+        inbox_recent_add(st, s, seq, buf_str(v), tail);
     if (shared != NULL) {
         struct inbox_note *note = note_ensure(l, seq);
         note->shared = shared;

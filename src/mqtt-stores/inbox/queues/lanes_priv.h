@@ -124,7 +124,7 @@ uint64_t inbox_kept_trim_ms(const struct inbox_named *n);
 /* recent.c */
 /* Keeps the value of a new row BACKLOG if a member may soon fetch it. */
 void inbox_recent_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t seq,
-                      struct str value);
+                      struct str head, struct str tail);
 /* Empty: there is no copy. */
 struct str inbox_recent_find(const struct inbox_machine *m, const struct inbox_group *g,
                              uint64_t seq);

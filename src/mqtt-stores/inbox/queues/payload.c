@@ -227,7 +227,8 @@ void inbox_payload_store(struct inbox_apply_ctx *st, const struct inbox_tenant *
 {
     inbox_payload_load(st->m, name_of(t), t->shared_bucket, id, (uint32_t)message.n);
     inbox_payloads_delete_spare(st); /* a merge or restore may have left it in a later bucket */
-    range_out_put_new(st->out, inbox_payload_key(st->m, t, t->shared_bucket, id), message);
+    range_out_put_new_with_tail(st->out, inbox_payload_key(st->m, t, t->shared_bucket, id), STR(""),
+                                message);
 }
 
 uint64_t inbox_series_release(struct inbox_apply_ctx *st, struct inbox_series *series, size_t from,

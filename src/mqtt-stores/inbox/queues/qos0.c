@@ -111,8 +111,8 @@ uint64_t inbox_qos0_append(struct inbox_apply_ctx *st, struct inbox_session *s,
         inbox_put_u64(v, INBOX_TAG(message_row, run_bytes), item->size);
         inbox_put_u64(v, INBOX_TAG(message_row, run_payload_bytes), item->payload_size);
     }
-    inbox_message_row_end(v, content);
-    range_out_put_new(st->out, inbox_qos0_key(st->m, s, item, seq), buf_str(v));
+    struct str tail = inbox_message_row_end(v, content);
+    range_out_put_new_with_tail(st->out, inbox_qos0_key(st->m, s, item, seq), buf_str(v), tail);
     return seq;
 }
 

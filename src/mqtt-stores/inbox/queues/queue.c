@@ -49,7 +49,7 @@ struct buf *inbox_message_row_begin(struct inbox_apply_ctx *st, const struct inb
     return row;
 }
 
-void inbox_message_row_end(struct buf *row, const struct inbox_content *content)
+struct str inbox_message_row_end(struct buf *row, const struct inbox_content *content)
 {
     if (content->payload.n > 0) {
         inbox_put_str(row, INBOX_TAG(message_row, payload), content->payload);
@@ -57,9 +57,11 @@ void inbox_message_row_end(struct buf *row, const struct inbox_content *content)
     } else if (content->shared != NULL) {
         inbox_put_str(row, INBOX_TAG(message_row, shared),
                       str_view(content->shared->id, INBOX_SHARED_ID_LEN));
-    } else {
-        inbox_put_str(row, INBOX_TAG(message_row, message), content->message);
+    } else if (content->message.n > 0) {
+        codec_record_bytes_begin(row, INBOX_TAG(message_row, message), content->message.n);
+        return content->message;
     }
+    return STR("");
 }
 
 /* --- the live part */

@@ -194,7 +194,8 @@ void inbox_queue_set_overdrawn(struct inbox_machine *m, struct inbox_session *s,
 /* A row of a message has the fields of its queue between these two. */
 struct buf *inbox_message_row_begin(struct inbox_apply_ctx *st,
                                     const struct inbox_content *content);
-void inbox_message_row_end(struct buf *row, const struct inbox_content *content);
+/* Returns the last bytes of the value, which are not in `row`. */
+must_use struct str inbox_message_row_end(struct buf *row, const struct inbox_content *content);
 /* Updates the statistics and machine.waiting after a change of the queues. May free s->live. */
 void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s);
 /* Adds the usage of a session to its tenant and machine. factor UINT64_MAX subtracts it. */

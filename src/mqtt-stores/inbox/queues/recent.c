@@ -54,17 +54,17 @@ static void row_free(struct inbox_recent *r, struct recent_row *row)
 }
 
 void inbox_recent_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t seq,
-                      struct str value)
+                      struct str head, struct str tail)
 {
     struct inbox_recent *r = &st->m->queues.recent;
-    size_t bytes = sizeof(struct recent_row) + value.n;
-    if (!st->in->has_host || inbox_session_member_count(s) == 0 || value.n > ROW_BYTES_MAX ||
+    size_t len = head.n + tail.n, bytes = sizeof(struct recent_row) + len;
+    if (!st->in->has_host || inbox_session_member_count(s) == 0 || len > ROW_BYTES_MAX ||
         r->bytes + bytes > BYTES_MAX || inbox_queue_bytes(s) > BYTES_MAX)
         return;
     struct recent_row *row = mem_alloc(bytes);
-    *row =
-        (struct recent_row){.id = {s->live->group, seq}, .ms = hlc_ms(st->in->hlc), .len = value.n};
-    memcpy(row->value, value.p, value.n);
+    *row = (struct recent_row){.id = {s->live->group, seq}, .ms = hlc_ms(st->in->hlc), .len = len};
+    memcpy(row->value, head.p, head.n);
+    memcpy(row->value + head.n, tail.p, tail.n);
     list_push_back(&r->by_age, &row->link);
     map_put(&r->by_id, hash_of(row->id), row);
     r->bytes += bytes;

@@ -46,6 +46,7 @@ void stores_op_free(struct stores_op *op)
     buf_deinit(&op->key);
     buf_deinit(&op->last_key);
     buf_deinit(&op->bytes);
+    shared_buf_unref(op->large_command);
     mem_free(op);
 }
 
@@ -169,13 +170,14 @@ void stores_op_send(struct stores_op *op)
 
     if (op->deadline == 0) {
         /* One more microsecond per byte, as busy disks write at least 1 MB/s. */
-        op->deadline = usec_add(net_loop_now(c->net), s->conf.timeout_usec + op->bytes.n);
+        op->deadline = usec_add(net_loop_now(c->net), s->conf.timeout_usec + stores_op_bytes(op).n);
         op->grace = op->is_will ? 0 : GRACE_TIMEOUTS * s->conf.timeout_usec;
         op->grace += op->size.bytes * REPLY_USEC_PER_BYTE;
     }
     if (!op->is_query) {
         struct kv_proposal p = {.key = buf_str(&op->key),
-                                .command = buf_str(&op->bytes),
+                                .command = stores_op_bytes(op),
+                                .buffer = op->large_command,
                                 .deadline = op->deadline,
                                 .grace = op->grace,
                                 .cancel_group = op->cancel_group,

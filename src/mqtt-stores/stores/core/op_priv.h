@@ -7,6 +7,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/shared_buf.h"
 #include "base/buf.h"
 #include "kv/kv.h"
 #include "net/loop.h"
@@ -26,15 +27,21 @@ struct stores_op {
     uint64_t cancel_group; /* commands: kv_proposal.cancel_group */
     uint64_t local_term;   /* commands: kv_proposal.local_term */
     usec_t patience;       /* commands: kv_proposal.patience */
-    struct kv_query_size size; /* queries: of the reply */
-    struct buf key;            /* selects the range */
-    struct buf last_key;       /* commands: kv_proposal.last */
-    struct buf bytes;          /* the command or request */
+    struct kv_query_size size;        /* queries: of the reply */
+    struct buf key;                   /* selects the range */
+    struct buf last_key;              /* commands: kv_proposal.last */
+    struct buf bytes;                 /* the command or request */
+    struct shared_buf *large_command; /* not NULL: it has taken the place of `bytes` */
     struct net_timer resend_timer;
     struct list retrying; /* in stores_client.retrying or .postponed while it waits there */
     void (*resume)(struct stores_op *op); /* of stores_op_postpone */
     void (*end)(struct stores_op *op, enum outcome outcome, const struct kv_reply *reply);
 };
+
+static inline struct str stores_op_bytes(const struct stores_op *op)
+{
+    return op->large_command != NULL ? shared_buf_str(op->large_command) : buf_str(&op->bytes);
+}
 
 /* Allocates `size` bytes that begin with a struct stores_op. */
 void *stores_op_new(struct stores_client *c, enum stores_table table, size_t size,

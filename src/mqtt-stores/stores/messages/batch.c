@@ -65,8 +65,8 @@ static void batch_end(struct batch *batch, enum outcome outcome)
 
 static struct str receivers_of(const struct batch *batch)
 {
-    return str_view(batch->op.bytes.p + batch->step.head_len,
-                    batch->op.bytes.n - batch->step.head_len);
+    struct str command = stores_op_bytes(&batch->op);
+    return str_view(command.p + batch->step.head_len, command.n - batch->step.head_len);
 }
 
 /* Keeps client and user of a receiver whose queue is full, for the result of the insert. */
@@ -194,6 +194,11 @@ static struct batch *batch_new(struct stores_insert *insert, struct stores_step 
  * a new batch with the others. */
 static struct batch *batch_split(struct batch *batch, struct str border)
 {
+    if (batch->op.large_command != NULL) { /* it has come back, and must change */
+        buf_put_str(&batch->op.bytes, stores_op_bytes(&batch->op));
+        batch->op.large_command = shared_buf_unref(batch->op.large_command);
+    }
+
     /* The border lies between two buckets of this tenant. */
     must(border.n > batch->insert->tenant.n + 1);
     uint8_t border_bucket = (uint8_t)border.p[batch->insert->tenant.n + 1];
@@ -253,7 +258,10 @@ static void batch_send(struct batch *batch)
         batch_send(rest);
         return;
     }
-    batch->step.command_len = batch->op.bytes.n;
+
+    if (batch->op.bytes.n >= SHARED_BUF_BYTES_MIN)
+        batch->op.large_command = shared_buf_take(&batch->op.bytes);
+    batch->step.command_len = stores_op_bytes(&batch->op).n;
     stores_broadcast_count_step(batch->insert, batch->step, 1);
     stores_op_send(&batch->op);
 }

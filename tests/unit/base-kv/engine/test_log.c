@@ -89,7 +89,7 @@ static void *produce(void *arg)
         char data[128];
         int n = snprintf(data, sizeof data, "group %llu entry %llu", (unsigned long long)p->group,
                          (unsigned long long)i);
-        struct engine_log_entry e = {1 + i / 100, 1, str_view(data, (size_t)n)};
+        struct engine_log_entry e = {1 + i / 100, 1, str_view(data, (size_t)n), NULL};
         if (i == 1)
             engine_log_put_create(b, p->group, STR("meta"));
         engine_log_put_entries(b, p->group, i, &e, 1);
@@ -167,7 +167,7 @@ static void submit_entry(struct engine_log *log, uint64_t group, uint64_t index,
 {
     struct engine_log_batch *b = engine_log_batch_new();
     char *p = mem_new(n);
-    struct engine_log_entry e = {1, 0, str_view(p, n)};
+    struct engine_log_entry e = {1, 0, str_view(p, n), NULL};
     if (index == 1)
         engine_log_put_create(b, group, STR(""));
     engine_log_put_entries(b, group, index, &e, 1);
@@ -239,7 +239,7 @@ static void append_inline(struct engine_log *log, uint64_t group, uint64_t index
 {
     static char big[3000];
     struct engine_log_batch *b = engine_log_batch_new();
-    struct engine_log_entry e = {1, 0, str_view(big, sizeof big)};
+    struct engine_log_entry e = {1, 0, str_view(big, sizeof big), NULL};
     if (index == 1)
         engine_log_put_create(b, group, STR("meta"));
     engine_log_put_entries(b, group, index, &e, 1);

@@ -52,7 +52,8 @@ static void create_data_dir(void)
     struct engine_log *log;
     ck_assert_int_eq(engine_log_open(&lc, &log), 0);
     struct engine_log_batch *b = engine_log_batch_new();
-    struct engine_log_entry e[3] = {{1, 0, STR("one")}, {1, 0, STR("two")}, {1, 0, STR("three")}};
+    struct engine_log_entry e[3] = {
+        {1, 0, STR("one"), NULL}, {1, 0, STR("two"), NULL}, {1, 0, STR("three"), NULL}};
     engine_log_put_create(b, 42, STR("meta"));
     engine_log_put_entries(b, 42, 1, e, 3);
     engine_log_submit(log, b, true, NULL, 0);

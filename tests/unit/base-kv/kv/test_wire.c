@@ -13,7 +13,7 @@ START_TEST(request_records)
     kv_client_wire_propose_begin(
         &(struct kv_wire_propose){
             .store = 7, .tag = 8, .boundary = 9, .sequence = {3, 4, 5, 6}, .data = buf_str(&data)},
-        &b);
+        /*tail_len=*/0, &b);
     buf_put_str(&b, buf_str(&data));
     ck_assert_int_eq(kv_client_wire_request_decode(buf_str(&b), &w), 0);
     ck_assert_int_eq(w.kind, KV_WIRE_PROPOSE);

@@ -286,7 +286,7 @@ static void apply_choice(struct model *m, unsigned choice)
         break;
     case 2:
         m->proposals--;
-        step(m, n, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1}});
+        step(m, n, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1, NULL}});
         break;
     default:
         crash(m, n);

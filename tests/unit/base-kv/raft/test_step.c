@@ -90,7 +90,8 @@ START_TEST(test_batch_is_one_message)
     become_leader(&f);
     for (size_t i = 0; i < countof(payload); i++)
         payload[i] = STR("a small command");
-    step(&f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {payload, countof(payload)}});
+    step(&f, (struct raft_event){.kind = RAFT_EV_PROPOSE,
+                                 .propose = {payload, countof(payload), NULL}});
     ck_assert_int_eq(f.out.outcome, RAFT_OK);
     ck_assert_uint_eq(f.out.index, 2);
     ck_assert_uint_eq(count_messages(&f, RAFT_MSG_APPEND), 2); /* one for each peer */
@@ -228,7 +229,7 @@ START_TEST(test_learners_get_fewer_heartbeats)
     ck_assert_uint_eq(n[0], 10);
     ck_assert_uint_ge(n[1], 2);
     ck_assert_uint_le(n[1], 3);
-    step(&f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1}});
+    step(&f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1, NULL}});
     count_heartbeats(&f, n);
     ck_assert_uint_eq(n[1], 10); /* it is missing an entry */
     fixture_deinit(&f);
@@ -265,7 +266,7 @@ START_TEST(test_idle_group_uses_little_memory)
         fixture_init(&f[i]);
         f[i].out = out;
         become_leader(&f[i]);
-        step(&f[i], (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {payload, 64}});
+        step(&f[i], (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {payload, 64, NULL}});
         persist(&f[i]);
         for (uint64_t p = 2; p <= 3; p++)
             recv(&f[i],
@@ -340,7 +341,7 @@ START_TEST(test_lost_entries_are_resent)
     struct str payload[4] = {STR("a"), STR("b"), STR("c"), STR("d")};
     fixture_init(&f);
     become_leader(&f);
-    step(&f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {payload, 4}});
+    step(&f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {payload, 4, NULL}});
     persist(&f);
     struct raft_message heartbeat_reply = {
         .from = 3, .type = RAFT_MSG_HEARTBEAT_REPLY, .round = 1, .stamp = f.now, .hint = 2};
@@ -364,7 +365,7 @@ START_TEST(test_lost_entries_are_resent)
     ck_assert_uint_eq(f.out.message[0].index, 2);
     ck_assert_uint_eq(f.out.message[0].entry_count, 3);
 
-    step(&f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {payload, 1}});
+    step(&f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {payload, 1, NULL}});
     persist(&f);
     /* member 3 does not count for the entries that it lost */
     ck_assert_uint_eq(f.raft.log.commit, 5);
@@ -431,7 +432,7 @@ END_TEST
 static void propose_one(struct fixture *f)
 {
     struct str payload = STR("x");
-    step(f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1}});
+    step(f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1, NULL}});
 }
 
 /* Starts a transfer to replica 2, which has an entry that the leader has not yet written. */

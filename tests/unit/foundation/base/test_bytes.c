@@ -182,6 +182,22 @@ START_TEST(crc32c_of_every_byte_length_and_alignment)
 }
 END_TEST
 
+/* The instructions take long texts in stripes. */
+START_TEST(crc32c_of_long_texts)
+{
+    static uint8_t bytes[40000];
+    for (size_t i = 0; i < sizeof bytes; i++)
+        bytes[i] = (uint8_t)(i * i / 7);
+    for (size_t n = 0; n < sizeof bytes; n += 4096)
+        for (size_t less = 0; less <= 1 && less <= n; less++)
+            ck_assert_uint_eq(crc_update(7, bytes + 3, n - less),
+                              crc_update_by_table(7, bytes + 3, n - less));
+
+    for (size_t n = 0; n < sizeof bytes; n = 3 * n + 1)
+        ck_assert_uint_eq(crc_combine(7, crc_update(0, bytes, n), n), crc_update(7, bytes, n));
+}
+END_TEST
+
 START_TEST(base64_forms)
 {
     struct buf b = {0};
@@ -282,6 +298,7 @@ Suite *suite_bytes(void)
     tcase_add_test(t, buf_puts);
     tcase_add_loop_test(t, crc32c_known_answers, 0, 2);
     tcase_add_loop_test(t, crc32c_of_every_byte_length_and_alignment, 0, 2);
+    tcase_add_test(t, crc32c_of_long_texts);
     tcase_add_test(t, base64_forms);
     tcase_add_test(t, base64_agrees_with_libsodium);
     tcase_add_test(t, hex_digits);
