@@ -17,6 +17,7 @@
 #include "broker/admit/login_sync_priv.h"
 #include "broker/admit/rehash_priv.h"
 #include "broker/admit/shortage_priv.h"
+#include "broker/client/connect_priv.h"
 #include "broker/client/dispatch_priv.h"
 #include "broker/client/drain_priv.h"
 #include "broker/client/input_priv.h"
@@ -54,8 +55,10 @@
 #include "broker/report/failure_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/trace_priv.h"
+#include "broker/route/demand_priv.h"
 #include "broker/route/lookup_priv.h"
 #include "broker/route/pending_priv.h"
+#include "broker/route/wide_priv.h"
 
 #define CLIENT_ID_MAX 65000 /* bytes; with the name of its tenant it is a key of the stores */
 /* May wait for one client before deliveries to it stop. */
@@ -94,8 +97,11 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
 {
     struct broker *b = arg;
     struct broker_conn *c = broker_conn_find(&b->loop[loop], conn_id);
-    if (!c)
+    if (!c) {
+        broker_connect_hurry_detach(&b->loop[loop], conn_id);
         return;
+    }
+
     switch (why) {
     case DIRECTORY_DISCONNECT_TAKEOVER:
         broker_takeover_begin(c);
@@ -188,6 +194,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_unsent_init(l);
     broker_member_init(l);
     broker_pending_init(l);
+    broker_wide_init(l);
     net_defer_init(&l->turn_end, loop_turn_end, l);
     net_defer_init(&l->tick, broker_takeover_on_tick, l);
     broker_slow_init(l);
@@ -275,6 +282,7 @@ struct broker *broker_new(const struct broker_conf *conf)
     list_init(&b->operator_subscribes);
     b->throttle = auth_throttle_new(conf->seed);
     b->arrivals = broker_arrivals_new(conf->seed);
+    b->demand = broker_demand_new();
     b->login_cache = auth_login_cache_new();
     budget_init(&b->memory, NULL, UINT64_MAX);
     broker_shortage_init(b);
@@ -355,6 +363,8 @@ struct broker *broker_free(struct broker *b)
     for (unsigned i = 0; i < b->loop_count; i++)
         loop_conns_free(&b->loop[i]);
     for (unsigned i = 0; i < b->loop_count; i++)
+        broker_wide_stop(&b->loop[i]);
+    for (unsigned i = 0; i < b->loop_count; i++)
         loop_deinit(&b->loop[i]);
     for (size_t i = 0; i < b->listener_count; i++) {
         str_free(&b->listener[i]->networks);
@@ -365,6 +375,7 @@ struct broker *broker_free(struct broker *b)
         broker_tenant_free(b->tenant[i]);
     auth_throttle_free(b->throttle);
     broker_arrivals_free(b->arrivals);
+    broker_demand_free(b->demand);
     auth_login_cache_free(b->login_cache);
     mem_free(b->listener);
     mem_free(b->loop);

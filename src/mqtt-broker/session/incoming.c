@@ -15,7 +15,6 @@
 #include "session/session_priv.h"
 
 #define RC(name) CODEC_MQTT_RC_##name
-#define CONTENT_SEED 0x636f6e74 /* fixed, because the hashes are stored */
 
 /* ---- The table of received QoS 2 packet identifiers ---- */
 
@@ -176,6 +175,7 @@ void session_incoming_free(struct session *s)
     mem_free(s->in->ring);
     mem_free(s->in->qos2_table);
     mem_free(s->in->refused_ids);
+    mem_free(s->in->sub_pending);
     s->in = mem_free(s->in);
 }
 
@@ -335,10 +335,13 @@ static uint64_t ring_push(struct session_in *in, uint16_t packet_id, uint8_t qos
 
 /* ---- PUBLISH ---------------------------------------------------------------------------------------------------- */
 
-/* Never 0. The properties do not count, as a client may lower the Message Expiry Interval of a repetition. */
+/* Never 0. Inboxes store it. The properties do not count, as a client may lower the Message Expiry Interval of a
+ * repetition. */
 static uint32_t content_hash_of(const struct codec_mqtt_publish *p)
 {
-    return (uint32_t)hash_str(p->payload, hash_str(p->topic, CONTENT_SEED)) | 1u;
+    uint64_t of_payload =
+        hash_str(p->payload, 0); /* any other seed doubles the time for 256 bytes */
+    return (uint32_t)hash_str(p->topic, of_payload) | 1u;
 }
 
 /* Creates the entry for a publish and returns its token. A restored QoS 2 packet identifier is
@@ -540,6 +543,7 @@ static void route_publish(struct session *s, const struct codec_mqtt_publish *p,
     struct session_effect *fx = session_effect_put(out, SESSION_FX_PUBLISH);
     struct session_publish *pub = &fx->publish;
     pub->content = p->qos == 2 ? content_hash_of(p) : 0;
+    pub->is_alone = p->qos == 2 && (s->in == NULL || s->in->qos2_count == 0);
     pub->token = p->qos > 0 ? track_publish(s, p, pub->content) : 0;
     pub->packet_id = p->packet_id;
     pub->is_dup = p->is_dup;

@@ -10,7 +10,7 @@
 #include "session/session.h"
 
 /* SUBSCRIBE and UNSUBSCRIBE packets in progress before reading pauses */
-#define SUBS_PENDING_MAX 16
+#define SUBS_PENDING_MAX 1024
 /* bytes of a PUBLISH besides its payload: the longest topic and 16 KiB of properties */
 #define PACKET_HEADROOM 81920
 /* Above MinSendPerSec, which makes a first window of 10, as opening.c needs it. */
@@ -58,9 +58,9 @@ struct session_in {
     uint8_t *refused_ids;
     /* publishes of this connection without a final acknowledgement, limited by ReceivingMaximum */
     uint32_t quota_used;
-    uint32_t qos1_used; /* those with QoS 1, which end without another packet of the client */
-    uint16_t sub_pending[SUBS_PENDING_MAX]; /* packet identifiers of (UN)SUBSCRIBE in progress */
-    uint16_t sub_pending_count;
+    uint32_t qos1_used;    /* those with QoS 1, which end without another packet of the client */
+    uint16_t *sub_pending; /* packet identifiers of (UN)SUBSCRIBE in progress; NULL: none */
+    uint16_t sub_pending_count, sub_pending_cap;
     uint32_t rate_count; /* publishes since rate_period_start, for MsgPubPerSec */
     usec_t rate_period_start;
     usec_t paused_until; /* 0: not paused */

@@ -140,6 +140,29 @@ static int pending_find(const struct session_in *in, uint16_t packet_id)
     return -1;
 }
 
+static void pending_add(struct session_in *in, uint16_t packet_id)
+{
+    must(in->sub_pending_count < SUBS_PENDING_MAX);
+    if (in->sub_pending_count == in->sub_pending_cap) {
+        in->sub_pending_cap = in->sub_pending_cap > 0 ? 4 * in->sub_pending_cap : 4;
+        in->sub_pending = mem_resize(in->sub_pending, in->sub_pending_cap * sizeof(uint16_t));
+    }
+    in->sub_pending[in->sub_pending_count++] = packet_id;
+}
+
+/* Keeps the order, as the oldest request usually ends next. */
+static void pending_del(struct session_in *in, int at)
+{
+    in->sub_pending_count--;
+    memmove(in->sub_pending + at, in->sub_pending + at + 1,
+            (size_t)(in->sub_pending_count - at) * sizeof(uint16_t));
+    if (in->sub_pending_count > 0)
+        return;
+
+    in->sub_pending = mem_free(in->sub_pending);
+    in->sub_pending_cap = 0;
+}
+
 /* Processes SUBSCRIBE or UNSUBSCRIBE. Passes the request to the host, or answers at once if all
  * filters are refused. */
 void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
@@ -177,8 +200,7 @@ void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct se
             refuse_all(s, ack, &req, 0, out);
         return;
     }
-    must(in->sub_pending_count < SUBS_PENDING_MAX);
-    in->sub_pending[in->sub_pending_count++] = req.packet_id;
+    pending_add(in, req.packet_id);
     session_effect_put(out, is_sub ? SESSION_FX_SUBSCRIBE : SESSION_FX_UNSUBSCRIBE)->subscribe =
         (struct session_subscribe){req.packet_id, sub_id, out->sub, req.count, req.props.user};
 }
@@ -190,7 +212,7 @@ void session_subscribed(struct session *s, unsigned type, const struct session_s
     int at = s->in != NULL ? pending_find(s->in, result->packet_id) : -1;
     if (at < 0)
         return;
-    s->in->sub_pending[at] = s->in->sub_pending[--s->in->sub_pending_count];
+    pending_del(s->in, at);
     struct codec_mqtt_suback a = {.packet_id = result->packet_id,
                                   .codes = str_view(result->codes, result->count)};
     session_problem_info_set(s, &a.props, result->reason_string, result->user);

@@ -399,6 +399,10 @@ int dist_index_remove(struct dist_index *index, uint32_t owner, const struct dis
     struct dist_tenant_stat before = t->stat;
     int result = r->share == DIST_SHARE_NONE ? del_unshared(index, t, f, owner, r, node)
                                              : del_member(index, t, f, owner, r, node);
+
+    /* The entry may have lost its last route earlier, while the host slot kept it. */
+    if (result != 0 && dist_filter_remove_if_unused(index, t, f))
+        dist_index_commit(index);
     if (result != 0)
         return result;
 

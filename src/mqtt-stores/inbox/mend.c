@@ -118,6 +118,7 @@ static void queue_begin(struct mender *x, uint64_t incarnation)
     else if (!x->is_declared)
         s->incarnation = inbox_new_incarnation(s, x->host->hlc, /*former=*/0);
     inbox_segments_recount(s);
+    s->settled_hlc = 0; /* a route may have outlived the row of its subscription */
     q->s = s;
     q->known = former != NULL ? former : s;
     /* A lost lease would hide its message, and so would the position from before a rewind. */
@@ -148,9 +149,8 @@ static void session_write(struct mender *x, struct inbox_session *s,
     inbox_holds_write(st, s);
     if (inbox_session_group(s) == NULL) { /* receivers would take old numbers for duplicates */
         struct buf *v = inbox_row_begin(st);
-        inbox_put_u64(
-            v, INBOX_TAG(inbound_row, exchange),
-            usec_max(known->exchange_next, hlc_ms(x->host->hlc) * INBOX_EXCHANGES_PER_MS));
+        inbox_put_u64(v, INBOX_TAG(inbound_row, exchange),
+                      usec_max(known->exchange_next, inbox_exchange_above_all(x->host->hlc)));
         range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_EXCHANGE), buf_str(v));
         return;
     }

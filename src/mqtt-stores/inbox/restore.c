@@ -25,7 +25,7 @@ static bool is_replaced(uint32_t tag)
 {
     return tag == INBOX_T_NODE || tag == INBOX_T_EPOCH || tag == INBOX_T_SHARD ||
            tag == INBOX_TAG(meta_row, incarnation) || tag == INBOX_TAG(meta_row, detached_hlc) ||
-           tag == INBOX_TAG(meta_row, attach_seq);
+           tag == INBOX_TAG(meta_row, attach_seq) || tag == INBOX_TAG(meta_row, settled_hlc);
 }
 
 static uint64_t incarnation_of(const struct inbox_restore *restore, struct str client, uint64_t old)

@@ -249,6 +249,11 @@ void stores_route_add(struct stores_client *c, const struct stores_route *r, sto
                       void *arg);
 void stores_route_del(struct stores_client *c, const struct stores_route *r, stores_done *done,
                       void *arg);
+/* The same for the route of this node in its own index only, while the cluster has a wider one. done may be called
+ * at once. The route may be reported as lost at any time. stores_route_add replaces it. */
+void stores_local_route_add(struct stores_client *c, const struct stores_route *r,
+                            stores_done *done, void *arg);
+void stores_local_route_del(struct stores_client *c, const struct stores_route *r);
 /* False: many removals of this loop are in progress. Those that come by the thousand should wait. */
 bool stores_has_room_for_removals(const struct stores_client *c);
 
@@ -308,6 +313,7 @@ struct stores_inbound_qos2 { /* a QoS 2 message of the client that is not releas
 
 struct stores_replay { /* retained messages that a subscription has still to get */
     struct str filter, position;
+    usec_t patience; /* for stores_replay_save: kv_proposal.patience */
 };
 
 struct stores_attached {
@@ -351,6 +357,7 @@ struct stores_detach {
     usec_t alive_at;   /* not 0: the connection has ended through its node, and worked until then */
     uint32_t will_delay_sec_min; /* with alive_at */
     usec_t ended_at; /* without alive_at: the client has made its will due then; 0: not yet */
+    usec_t patience; /* kv_proposal.patience */
 };
 /* Ends the ownership. No deliveries come after the call. E_CONFLICT, E_NO_SESSION. */
 void stores_detach(struct stores_client *c, const struct stores_session *s,
@@ -369,6 +376,10 @@ struct stores_sub {
  * committed, and the index of this node matches it. E_LIMIT, E_CONFLICT, E_NO_SESSION. */
 void stores_sub(struct stores_client *c, const struct stores_session *s,
                 const struct stores_sub *sub, stores_done *done, void *arg);
+/* True: the session has this subscription with these options, and all nodes have its route. So stores_sub would
+ * only begin a replay. */
+bool stores_sub_is_unchanged(struct stores_client *c, const struct stores_session *s,
+                             const struct stores_sub *sub);
 /* Whether the index of this node has this subscription. An empty client stands for the clean sessions
  * of this node, which share one route. */
 bool stores_sub_is_known(const struct stores_client *c, struct str tenant, struct str client,
@@ -509,7 +520,13 @@ struct stores_packet {
     uint32_t content;            /* as in struct inbox_packet */
     struct stores_writer writer; /* of a retained message */
     usec_t patience;             /* kv_proposal.patience */
+    bool is_dup;
+    uint64_t exchange; /* from stores_qos2_predict, or 0 */
 };
+/* Sets the exchange and the floor that stores_qos2_receive will return, so that the message can be routed
+ * meanwhile. The session must have no other exchange. False: they are not known. */
+must_use bool stores_qos2_predict(struct stores_client *c, const struct stores_session *s,
+                                  const struct stores_packet *packet, struct stores_exchange *out);
 typedef void stores_exchange_cb(void *arg, const struct stores_exchange *x);
 void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,
                          const struct stores_packet *packet, uint64_t cancel_group,

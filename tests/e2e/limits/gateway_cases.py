@@ -28,7 +28,7 @@ def test_gateway_that_has_left_keeps_no_place_and_no_group_while_its_routes_go(w
     n, *others = nodes = ready_cluster(w, 3)
     wait_three_voters(nodes)
     groups = ["$share/g/jobs/%d" % i for i in range(200)]
-    c = gateway(n, groups + ["site/%d" % i for i in range(FILTERS - len(groups))])
+    c = gateway(n, groups + ["site/%d/%d" % (i, i) for i in range(FILTERS - len(groups))])  # no wide route fits
     assert_equal((gauge(n, "bilrost_connections"), gauge(n, "mqtt_shared_sub_num_gauge")), (1, len(groups)))
 
     pause(others)  # no removal of a route ends

@@ -67,7 +67,8 @@ static void loop_check(const struct broker_loop *l)
 {
     expect_none("connections", l->conn_count + l->by_conn_id.count);
     expect_none("bytes that were acknowledged early", l->publish.early_acked_bytes);
-    expect_none("changes of routes", l->route.route_changes.count);
+    expect_none("additions of routes", l->route.additions.count);
+    expect_none("wide routes", l->route.wide.by_pattern.count + l->route.wide.covered.count);
     expect_none("waiting publishers",
                 !list_empty(&l->publish.queues.polled) + l->publish.queues.index_waiters.count);
     expect_none("rechecks", l->deliver.rechecks.by_key.count);

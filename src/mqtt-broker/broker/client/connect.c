@@ -38,6 +38,7 @@
 #include "broker/publish/presence_priv.h"
 #include "broker/report/report_priv.h"
 #include "net/clock.h"
+#include "net/pace.h"
 
 static void refuse_for_store_error(struct broker_conn *c, enum outcome outcome)
 {
@@ -74,8 +75,40 @@ static void state_set(struct broker_conn *c, enum broker_conn_state next)
     c->state = (uint8_t)next;
 }
 
+static bool has_conn_id(const void *item, const void *key)
+{
+    return ((const struct broker_conn *)item)->conn_id == *(const uint64_t *)key;
+}
+
+static struct broker_conn *unhurried_find(const struct broker_loop *l, uint64_t conn_id)
+{
+    return map_find(&l->client.unhurried, hash_u64(conn_id), has_conn_id, &conn_id);
+}
+
+/* A device goes back to sleep. Nobody waits for its detach, so that can share the sync of a later command. With a
+ * will, a crash meanwhile would publish it. */
+static bool may_detach_wait(const struct broker_conn *c, const struct session_end *end)
+{
+    return end->is_by_client && broker_inbox_reader_exists(c) && !c->client.has_stored_will &&
+           !c->client.is_taken_over && !broker_presence_is_on(c);
+}
+
+void broker_connect_hurry_detach(struct broker_loop *l, uint64_t conn_id)
+{
+    struct broker_conn *c = unhurried_find(l, conn_id);
+    if (c == NULL)
+        return;
+
+    must(map_del(&l->client.unhurried, hash_u64(conn_id), c));
+    if (c->state == BROKER_CONN_DETACHING) {
+        struct stores_session s = broker_inbox_of(c);
+        stores_hurry(l->stores, &s);
+    }
+}
+
 static void claim_release(struct broker_conn *c)
 {
+    (void)map_del(&c->loop->client.unhurried, hash_u64(c->conn_id), c);
     state_set(c, BROKER_CONN_RELEASED);
     directory_release(stores_directory(c->loop->stores), c->tenant->name.view,
                       session_client_id(c->session), c->conn_id);
@@ -124,11 +157,13 @@ void broker_connect_detach(struct broker_conn *c)
     state_set(c, BROKER_CONN_DETACHING);
     broker_given_up_note_end(c, c->client.end_cause);
     struct stores_session s = broker_inbox_of(c);
+    usec_t patience = unhurried_find(c->loop, c->conn_id) ? net_pace_patience_max(c->loop->net) : 0;
     struct stores_detach d = {
+        .patience = patience,
         .expiry_sec = c->client.detach_expiry_sec,
         .is_will_discarded =
             c->client.will == SESSION_WILL_NONE || c->client.will == SESSION_WILL_SUPPRESS,
-        .sent_seq = broker_inbox_reader_commit_last(c),
+        .sent_seq = broker_inbox_reader_commit_last(c, patience),
         .reason = broker_presence_reason(c->client.end_cause),
         .will_delay_sec_min = c->client.will == SESSION_WILL_WAIT ? SESSION_WILL_WAIT_SEC : 0,
         .alive_at = served_until(c),
@@ -171,6 +206,8 @@ void broker_connect_end(struct broker_conn *c, const struct session_end *end)
         claim_release(c);
     } else if (c->state == BROKER_CONN_ATTACHED) {
         state_set(c, BROKER_CONN_FINISHING);
+        if (may_detach_wait(c, end))
+            map_put(&c->loop->client.unhurried, hash_u64(c->conn_id), c);
         if (c->packets_in_progress == 0)
             broker_connect_detach(c);
         if (c->state == BROKER_CONN_FINISHING && session_is_persistent(c->session))
@@ -278,8 +315,6 @@ static void connect_attached(void *arg, const struct stores_attached *a)
         broker_conn_step(c, &(struct session_event){.type = SESSION_EV_ATTACHED});
     if (c->is_open && a->is_present)
         broker_member_resume(c, a->groups);
-    else if (c->is_open && a->is_present)
-        broker_member_resume_later(c);
     broker_conn_unref(c);
 }
 
@@ -400,6 +435,7 @@ static void inbox_attach(struct broker_conn *c)
         .will_delay_sec = a->will_delay_sec,
         .presence = buf_str(&presence),
     };
+    c->client.has_stored_will = a->will != NULL;
     stores_attach(c->loop->stores, &at, connect_attached, c);
     buf_deinit(&presence);
     buf_deinit(&will_login);

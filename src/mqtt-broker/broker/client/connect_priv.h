@@ -13,3 +13,6 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present);
  * broker_connect_detach after its last packet in progress. */
 void broker_connect_end(struct broker_conn *c, const struct session_end *end);
 void broker_connect_detach(struct broker_conn *c);
+
+/* The next connection of the client waits for this one, which has ended. */
+void broker_connect_hurry_detach(struct broker_loop *l, uint64_t conn_id);

@@ -811,6 +811,7 @@ void broker_dispatch_deinit(struct broker_loop *l)
     for (size_t i = 0; i < BROKER_STEP_DEPTH; i++)
         session_out_deinit(&l->client.out[i]);
     map_deinit(&l->client.shared_subs);
+    map_deinit(&l->client.unhurried);
     map_deinit(&l->by_conn_id);
 }
 

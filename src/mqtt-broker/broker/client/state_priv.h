@@ -34,7 +34,8 @@ struct broker_client_conn {
     bool is_probe : 1;                /* the client disconnected before it sent a byte */
     bool was_throttled : 1; /* its CONNECT has waited, as the client reconnects in a loop */
     bool is_taken_over : 1; /* takeover.c: it only reads its last packets */
-    bool is_put_off : 1;    /* input.c */
+    bool has_stored_will : 1;
+    bool is_put_off : 1; /* input.c */
 };
 
 struct broker_client_loop {
@@ -54,9 +55,10 @@ struct broker_client_loop {
         struct net_timer timer;
     } ended_subs;
     uint64_t conn_id_last;
-    uint64_t shared_last;                  /* number of the last shared subscription */
-    struct map shared_subs;                /* by connection and text */
-    struct list lost_routes;               /* of live sessions; they are being added again */
+    struct map unhurried;    /* by conn_id: ended connections whose detach may wait (connect.c) */
+    uint64_t shared_last;    /* number of the last shared subscription */
+    struct map shared_subs;  /* by connection and text */
+    struct list lost_routes; /* of live sessions; they are being added again */
     struct net_message accounts_message;   /* users or roles have changed */
     _Atomic bool is_accounts_message_sent; /* the message is on its way */
     /* hands new settings to connected clients (settings_update.c) */

@@ -4,7 +4,7 @@
  *   start_filters       starts as many filters as the window allows, and further ones as these end
  *   subscribe_queue     joins a named queue; the rest is as for an ordinary filter, which no message has
  *   subscribe_one       adds the subscription to the inbox, the shared subscription or local_subs
- *   subscribe_filter_done  sets the reason code of one filter; the last one causes SUBACK
+ *   broker_subscribe_filter_done  sets the reason code of one filter; the last one causes SUBACK
  *   subscribe_request.c  starts the retained messages for new subscriptions
  *
  * 1. The event SUBSCRIBED comes after every filter has its reason code.
@@ -22,6 +22,7 @@
 #include "broker/client/queue_filter_priv.h"
 #include "broker/client/refusal_priv.h"
 #include "broker/client/sick_priv.h"
+#include "broker/client/stored_sub_priv.h"
 #include "broker/client/subscribe_request_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/loop_link_priv.h"
@@ -40,8 +41,7 @@
 
 /* ---- results for the filters of one packet ---- */
 
-/* Returns the reason code for the result. */
-static uint8_t result_set(struct filter_item *item, enum broker_result result)
+uint8_t broker_subscribe_result_set(struct filter_item *item, enum broker_result result)
 {
     item->result = result;
     item->request->has_failed |= broker_result_is_failure(result);
@@ -97,8 +97,7 @@ static void subscribe_record_latency(const struct subscribe_request *s)
 
 static void start_filters(struct subscribe_request *s);
 
-/* Sets the reason code of one filter. The last one answers the packet. */
-static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, uint8_t code)
+void broker_subscribe_filter_done(struct subscribe_request *s, uint32_t index, uint8_t code)
 {
     struct broker_conn *c = s->conn;
     struct filter_item *item = &s->item[index];
@@ -142,14 +141,12 @@ static void request_answer(struct subscribe_request *s)
 static void member_done(void *arg)
 {
     struct filter_item *item = arg;
-    subscribe_filter_done(item->request, item->index, item->code);
+    broker_subscribe_filter_done(item->request, item->index, item->code);
 }
 
 static void group_joined(void *arg);
 
-/* The route or stored subscription of a filter has been added or removed. For a shared subscription,
- * the connection then joins or leaves its queue. */
-static void subscribe_filter_stored(struct filter_item *item, uint8_t code)
+void broker_subscribe_filter_stored(struct filter_item *item, uint8_t code)
 {
     struct subscribe_request *s = item->request;
     struct broker_member_options options = {
@@ -251,9 +248,10 @@ static void join_done(struct broker_sub *sub, int outcome, void *arg)
     struct broker_conn *c = sub->conn;
     if (outcome || !c->is_open) {
         sub_remove(sub);
-        subscribe_filter_done(item->request, item->index,
-                              outcome ? result_set(item, broker_result_of((enum outcome)outcome))
-                                      : 0);
+        broker_subscribe_filter_done(
+            item->request, item->index,
+            outcome ? broker_subscribe_result_set(item, broker_result_of((enum outcome)outcome))
+                    : 0);
         return;
     }
 
@@ -262,7 +260,7 @@ static void join_done(struct broker_sub *sub, int outcome, void *arg)
     struct broker_sub *duplicate = broker_sub_find(c, sub->filter, sub);
     if (duplicate)
         sub_remove(broker_sub_older(sub, duplicate));
-    subscribe_filter_done(item->request, item->index, item->qos);
+    broker_subscribe_filter_done(item->request, item->index, item->qos);
 }
 
 /* Adds an ordinary subscription of a clean session, or changes its options. */
@@ -274,14 +272,14 @@ static void subscribe_local(struct broker_conn *c, struct filter_item *item,
     if (sub) {
         broker_sub_renew(sub);
         sub_set_options(item, sub, in);
-        subscribe_filter_done(item->request, item->index, in->qos);
+        broker_subscribe_filter_done(item->request, item->index, in->qos);
         return;
     }
 
     if (c->client.sub_count < (uint64_t)c->settings->value.max_topic_filters_per_inbox)
         sub = broker_sub_add(c, broker_quota_extra_bytes(c, &in->filter));
     if (!sub) {
-        subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
+        broker_subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
         return;
     }
 
@@ -305,7 +303,7 @@ static void shared_unsubscribe_done(void *arg, enum outcome outcome)
 {
     struct filter_item *item = arg;
     struct broker_conn *c = item->request->conn;
-    subscribe_filter_stored(item, item->code);
+    broker_subscribe_filter_stored(item, item->code);
     route_del_done(c, outcome);
 }
 
@@ -368,8 +366,9 @@ static void shared_add_done(void *arg, enum outcome outcome)
     shared_finish_add(item, outcome == OUTCOME_OK);
     item->is_shared =
         broker_shared_sub_find(item->request->conn, item->text) != NULL; /* not removed meanwhile */
-    subscribe_filter_stored(
-        item, outcome == OUTCOME_OK ? item->qos : result_set(item, broker_result_of(outcome)));
+    broker_subscribe_filter_stored(
+        item, outcome == OUTCOME_OK ? item->qos
+                                    : broker_subscribe_result_set(item, broker_result_of(outcome)));
 }
 
 /* Adds a shared subscription of a clean session, or changes its options. */
@@ -381,7 +380,7 @@ static void subscribe_shared(struct broker_conn *c, struct filter_item *item,
     if (!s && c->client.sub_count < (uint64_t)c->settings->value.max_topic_filters_per_inbox)
         s = broker_shared_sub_add(c, &in->filter, broker_quota_extra_bytes(c, &in->filter));
     if (!s) {
-        subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
+        broker_subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
         return;
     }
 
@@ -394,62 +393,7 @@ static void subscribe_shared(struct broker_conn *c, struct filter_item *item,
     stores_route_add(c->loop->stores, &r, shared_add_done, item);
 }
 
-/* ---- persistent sessions ---- */
-
-static struct stores_sub stored_sub(const struct broker_conn *c, const struct session_sub *in,
-                                    uint32_t sub_id)
-{
-    const struct session_settings *set = &c->settings->value;
-    return (struct stores_sub){
-        .filter = in->filter,
-        .options = (uint8_t)(in->qos | (in->is_no_local ? DIST_OPTION_NO_LOCAL : 0) |
-                             (in->is_retain_as_published ? DIST_OPTION_AS_PUBLISHED : 0)),
-        .sub_id = sub_id,
-        .sub_max = (uint32_t)set->max_topic_filters_per_inbox,
-    };
-}
-
-static void stored_sub_gauge_update(struct broker_conn *c, bool is_added)
-{
-    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    if (!c->is_open || (!is_added && c->client.stored_sub_count == 0))
-        return;
-    c->client.stored_sub_count += is_added ? 1 : UINT32_MAX;
-    telemetry_metric_add(m, METRIC_PSUB_NUM, is_added ? 1 : UINT64_MAX);
-}
-
-static void stored_subscribe_done(void *arg, enum outcome outcome)
-{
-    struct filter_item *item = arg;
-    item->is_new = outcome == OUTCOME_OK;
-    if (item->is_new)
-        stored_sub_gauge_update(item->request->conn, true);
-    uint8_t code = outcome == OUTCOME_OK || outcome == OUTCOME_E_EXISTS
-                       ? item->qos
-                       : result_set(item, broker_result_of(outcome));
-    subscribe_filter_stored(item, code);
-}
-
-static void stored_unsubscribe_done(void *arg, enum outcome outcome)
-{
-    struct filter_item *item = arg;
-    if (outcome == OUTCOME_OK)
-        stored_sub_gauge_update(item->request->conn, false);
-
-    /* After a failed link, the inbox runs the command again, and then finds no such subscription.
-     * But the request of an operator may have passed a SUBSCRIBE of the client, whose reader must stay. */
-    bool is_by_client = item->request->done == NULL;
-    item->is_unknown_to_inbox = outcome == OUTCOME_E_NO_SUB && is_by_client;
-    subscribe_filter_stored(item, result_set(item, broker_result_of(outcome)));
-}
-
-static void refused_sub_removed(void *arg, enum outcome outcome)
-{
-    struct filter_item *item = arg;
-    if (outcome == OUTCOME_OK)
-        stored_sub_gauge_update(item->request->conn, false);
-    member_done(item);
-}
+/* ---- members ---- */
 
 /* Takes the subscription back if the group has MaxSharedGroupMembers. */
 static void group_joined(void *arg)
@@ -463,10 +407,7 @@ static void group_joined(void *arg)
     item->code = CODEC_MQTT_RC_QUOTA_EXCEEDED;
     broker_member_unsubscribe(c, item->text, NULL, NULL);
     if (session_is_persistent(c->session)) {
-        struct stores_session who = broker_inbox_of(c);
-        struct stores_sub sub = {.sub_id = 0};
-        must(codec_topic_filter_parse(item->text, NULL, &sub.filter) == 0);
-        stores_unsub(c->loop->stores, &who, &sub, refused_sub_removed, item);
+        broker_stored_sub_take_back(item);
         return;
     }
     struct broker_shared_sub *s = broker_shared_sub_find(c, item->text);
@@ -482,7 +423,7 @@ static void group_joined(void *arg)
 static uint8_t deny(const struct broker_conn *c, struct filter_item *item,
                     const struct session_sub *in, enum broker_result result)
 {
-    uint8_t code = result_set(item, result);
+    uint8_t code = broker_subscribe_result_set(item, result);
     bool is_hidden =
         c->settings->value.grant_denied_filters || session_version(c->session) == CODEC_MQTT_V31;
     bool is_by_client = item->request->done == NULL;
@@ -521,15 +462,7 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
     item->may_get_retained = !item->is_shared && !item->is_queue && in->retain_handling < 2 &&
                              c->settings->value.retain_enabled;
     if (session_is_persistent(c->session)) {
-        struct stores_session s = broker_inbox_of(c);
-        struct stores_sub sub = stored_sub(c, in, item->request->sub_id);
-        struct broker_retained_sub retained = {item->qos, item->no_local, item->request->sub_id};
-        struct buf position = {0};
-        if (item->may_get_retained)
-            broker_retained_prepare_sub(c, &retained, &position, &sub);
-        sub.is_replay_only_if_new = position.n > 0 && in->retain_handling == 1;
-        stores_sub(c->loop->stores, &s, &sub, stored_subscribe_done, item);
-        buf_deinit(&position);
+        broker_stored_sub_add(item, in);
     } else if (item->is_shared) {
         subscribe_shared(c, item, in);
     } else {
@@ -560,12 +493,12 @@ static void queue_joined(void *arg)
 
     uint8_t code = broker_member_refusal(c, item->text);
     if (code == CODEC_MQTT_RC_SERVER_UNAVAILABLE)
-        code = result_set(item, BROKER_E_UNAVAILABLE);
+        code = broker_subscribe_result_set(item, BROKER_E_UNAVAILABLE);
     if (code == CODEC_MQTT_RC_UNSPECIFIED_ERROR &&
         c->is_open) /* an operator has stopped the reader */
         subscribe_queue(c, item);
     else if (code != 0)
-        subscribe_filter_done(item->request, item->index, code);
+        broker_subscribe_filter_done(item->request, item->index, code);
     else
         subscribe_one(c, item, &in);
 }
@@ -576,9 +509,10 @@ static void queue_filter_checked(void *arg, enum outcome outcome, bool is_too_na
     struct subscribe_request *s = item->request;
     if (outcome != OUTCOME_OK || is_too_narrow) {
         item->is_queue = false; /* an earlier subscription of the queue stays */
-        subscribe_filter_done(s, item->index,
-                              is_too_narrow ? CODEC_MQTT_RC_TOPIC_FILTER_INVALID
-                                            : result_set(item, BROKER_E_UNAVAILABLE));
+        broker_subscribe_filter_done(s, item->index,
+                                     is_too_narrow
+                                         ? CODEC_MQTT_RC_TOPIC_FILTER_INVALID
+                                         : broker_subscribe_result_set(item, BROKER_E_UNAVAILABLE));
         return;
     }
 
@@ -635,7 +569,7 @@ static void subscribe_start(struct broker_conn *c, struct filter_item *item,
         extra_bytes += DIST_ORDERED_GROUP_BYTES;
 
     if (extra_bytes > 0 && !broker_quota_admit_extra_bytes(c, &in->filter, extra_bytes)) {
-        subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
+        broker_subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
     } else if (item->is_queue) {
         subscribe_queue(c, item);
     } else {
@@ -658,7 +592,7 @@ static void subscribe_all(struct subscribe_request *s, const struct session_subs
             !broker_quota_admit_subscription(c, &in->sub[i].filter, &added))
             code = CODEC_MQTT_RC_QUOTA_EXCEEDED;
         if (code != SESSION_SUB_PERFORM) {
-            subscribe_filter_done(s, i, code);
+            broker_subscribe_filter_done(s, i, code);
             continue;
         }
         s->item[i].qos = in->sub[i].qos;
@@ -689,26 +623,25 @@ static void unsubscribe_live(struct broker_conn *c, struct filter_item *item,
         else if (c->unsubscribing > 1) /* an earlier packet may still be removing the route */
             shared_remove_again(c, item->text, item);
         else
-            subscribe_filter_done(item->request, item->index, item->code);
+            broker_subscribe_filter_done(item->request, item->index, item->code);
         return;
     }
     struct broker_sub *sub =
         broker_sub_find(c, broker_filter_find(c->loop, c->tenant, in->filter.filter), NULL);
     if (sub)
         sub_remove(sub);
-    subscribe_filter_done(item->request, item->index,
-                          sub ? 0 : CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
+    broker_subscribe_filter_done(item->request, item->index,
+                                 sub ? 0 : CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
 }
 
 static void unsubscribe_start(struct broker_conn *c, struct filter_item *item,
                               const struct session_sub *in)
 {
     if (broker_member_has_other_filter(c, &in->filter)) {
-        subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
+        broker_subscribe_filter_done(item->request, item->index,
+                                     CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
     } else if (session_is_persistent(c->session)) {
-        struct stores_session who = broker_inbox_of(c);
-        struct stores_sub sub = stored_sub(c, in, 0);
-        stores_unsub(c->loop->stores, &who, &sub, stored_unsubscribe_done, item);
+        broker_stored_sub_del(item, in);
     } else {
         unsubscribe_live(c, item, in);
     }
@@ -726,8 +659,8 @@ static void start_filter(struct subscribe_request *s, struct filter_item *item)
     bool is_in_vain = s->has_failed || (!c->is_open && !session_is_persistent(c->session));
     struct session_sub in = session_sub_of(item);
     if (is_in_vain)
-        subscribe_filter_done(s, item->index,
-                              s->is_unsubscribe ? CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED : 0);
+        broker_subscribe_filter_done(s, item->index,
+                                     s->is_unsubscribe ? CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED : 0);
     else if (s->is_unsubscribe)
         unsubscribe_start(c, item, &in);
     else
@@ -814,7 +747,7 @@ static void unsubscribe_all(struct subscribe_request *s, const struct session_su
     for (uint32_t i = 0; i < in->count; i++) {
         s->item[i].is_admitted = in->sub[i].reason == SESSION_SUB_PERFORM;
         if (!s->item[i].is_admitted)
-            subscribe_filter_done(s, i, in->sub[i].reason);
+            broker_subscribe_filter_done(s, i, in->sub[i].reason);
     }
 
     /* A publisher on another loop has its PUBACK while the message is still on its way here. A later

@@ -12,7 +12,7 @@
 
 /* A SUBSCRIBE can be answered faster than the store looks for its retained messages. So many of these
  * queries hold up the next request, or they would pile up for a client that repeats it. */
-#define FIRST_PAGES_MAX 32u
+#define FIRST_PAGES_MAX 256u
 
 /* Hundreds of connections can each fill their own window, and all their answers would come in one turn. */
 #define LOOP_WINDOW_BYTES (4 * (uint64_t)BROKER_SUBSCRIBE_WINDOW_BYTES)

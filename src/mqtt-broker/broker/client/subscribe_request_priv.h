@@ -52,6 +52,16 @@ struct subscribe_request {
     struct filter_item item[];
 };
 
+/* Notes the result of a filter, and returns its reason code. */
+uint8_t broker_subscribe_result_set(struct filter_item *item, enum broker_result result);
+
+/* The route or stored subscription of a filter has been added or removed. For a shared subscription,
+ * the connection then joins or leaves its queue. */
+void broker_subscribe_filter_stored(struct filter_item *item, uint8_t code);
+
+/* Sets the reason code of one filter. The last one answers the packet. */
+void broker_subscribe_filter_done(struct subscribe_request *s, uint32_t index, uint8_t code);
+
 /* Tells whether each filter of this client counts at the gate of the stores. */
 bool broker_subscribe_uses_gate(const struct broker_conn *c);
 

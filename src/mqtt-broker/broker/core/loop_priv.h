@@ -128,6 +128,8 @@ struct broker {
     _Atomic uint64_t pending_last, pending_count;
     /* counts changes of the loops that have subscribers of a filter */
     _Atomic uint64_t local_subs_version;
+    struct broker_demand *demand; /* these two: route/wide.c */
+    _Atomic usec_t wide_paused_until;
     /* by hash of conn_id: connections that do not keep up with their messages */
     _Atomic uint8_t stalled[BROKER_STALLED_SLOTS];
     _Atomic uint64_t backlogged_loops; /* one bit each (backpressure.c) */

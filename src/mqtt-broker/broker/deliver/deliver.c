@@ -20,6 +20,7 @@
 #include "broker/deliver/versions_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
+#include "broker/route/wide_priv.h"
 #include "broker/report/rates_priv.h"
 
 /* For fewer, reading the clock would cost too much. */
@@ -150,10 +151,18 @@ static void record_losses(struct broker_conn *to, const struct session_counts *c
     record_loss(to, BROKER_LOSS_SESSION_ENDED, n[0], n[1] + n[2] + counts->unacknowledged);
 }
 
-void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out)
+static bool has_drops(const struct session_counts *c)
 {
-    struct session_counts *counts = &out->counts;
-    struct telemetry_metrics *m = broker_loop_metrics(to->loop, to->tenant);
+    uint64_t any = c->unacknowledged;
+    for (int q = 0; q < 3; q++)
+        any |= c->dropped_overflow[q] | c->dropped_expired[q] | c->dropped_oversize[q] |
+               c->dropped_budget[q] | c->dropped_closed[q];
+    return any != 0;
+}
+
+static void flush_drops(struct broker_conn *to, struct telemetry_metrics *m,
+                        struct session_counts *counts)
+{
     static const enum telemetry_event_id dropped[3] = {EVENT_QOS0_DROPPED, EVENT_QOS1_DROPPED,
                                                        EVENT_QOS2_DROPPED};
     for (int q = 0; q < 3; q++)
@@ -170,6 +179,14 @@ void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out
     count_drops(m, METRIC_DROP_OVERSIZE, counts->dropped_oversize);
     count_drops(m, METRIC_DROP_RESOURCE, counts->dropped_budget);
     count_drops(m, METRIC_DROP_CLOSED, counts->dropped_closed);
+}
+
+void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out)
+{
+    struct session_counts *counts = &out->counts;
+    struct telemetry_metrics *m = broker_loop_metrics(to->loop, to->tenant);
+    if (unlikely(has_drops(counts)))
+        flush_drops(to, m, counts);
     add_session_metrics(to, m, counts);
     memset(counts, 0, sizeof(*counts));
 }
@@ -362,6 +379,9 @@ void broker_deliver_live(struct broker_loop *l, struct broker_tenant *tenant,
 {
     const struct broker_targets *t = broker_targets_match(l, tenant, msg->topic);
     struct broker_loop_link_send send = {.tenant = tenant, .msg = msg};
+    if (unlikely(t->local_count == 0 && t->loops == 0))
+        broker_wide_note_unwanted(l, tenant, msg);
+
     uint64_t own = is_put_off && t->local_count > 0 ? (uint64_t)1 << l->index : 0;
     for (uint64_t loops = t->loops | own; loops; loops &= loops - 1)
         broker_loop_link_put(l, (unsigned)__builtin_ctzll(loops), &send);

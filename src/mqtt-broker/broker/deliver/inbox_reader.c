@@ -460,11 +460,14 @@ static void commit_done(void *arg, enum outcome outcome)
         struct session_event ev = {.type = SESSION_EV_COMMITTED};
         if (c->deliver.reader->is_committing_session)
             broker_conn_step(c, &ev);
-        broker_inbox_reader_commit(c);
+        if (c->is_open)
+            broker_inbox_reader_commit(c);
         if (c->is_open)
             broker_inbox_reader_fetch(c);
-    } else if (c->is_open) {
-        broker_conn_kick_for_store(c);
+    } else {
+        c->deliver.reader->qos0_committed_seq = 0; /* the last commit tries again */
+        if (c->is_open)
+            broker_conn_kick_for_store(c);
     }
     broker_conn_unref(c);
 }
@@ -522,45 +525,60 @@ static void phases_take(struct broker_conn *c, const struct session_commit *comm
                 (struct stores_msg_phase){commit->done_seq[i], STORES_PHASE_DONE};
 }
 
-/* Tells the inbox which messages the client has acknowledged since the last commit, and which have
- * got their PUBREC. */
-void broker_inbox_reader_commit(struct broker_conn *c)
+/* Takes what the client has acknowledged since the last commit, and the messages that have got their PUBREC.
+ * Returns false if the inbox has all that. */
+static bool progress_take(struct broker_conn *c, struct stores_commit *out)
 {
     struct broker_inbox_reader *reader = c->deliver.reader;
-    struct session_commit commit;
-    if (!session_is_persistent(c->session))
-        return;
-    if (reader->is_committing) {
-        hurry_commit(c);
-        return;
-    }
-
+    struct session_commit commit = {.head_seq = reader->head_seq};
     reader->is_committing_session = session_commit_take(c->session, &commit);
-    if (!reader->is_committing_session && reader->qos0_acked_seq == reader->qos0_committed_seq)
-        return;
-    if (!reader->is_committing_session)
-        commit = (struct session_commit){.head_seq = reader->head_seq};
+
+    /* A session that has ended always reports its state. */
+    bool is_known = !c->is_open && commit.head_seq == reader->deleted_seq &&
+                    commit.rec_count + commit.done_count == 0;
+    bool has_qos0 = reader->qos0_acked_seq != reader->qos0_committed_seq;
+    if (!has_qos0 && (!reader->is_committing_session || is_known))
+        return false;
+
     reader->head_seq = commit.head_seq;
     reader->qos0_committed_seq = reader->qos0_acked_seq;
+    *out = (struct stores_commit){.acked_seq = commit.head_seq - 1,
+                                  .qos0_acked_seq = reader->qos0_acked_seq,
+                                  .offset = offset_take(reader, commit.head_seq),
+                                  .sent_seq = reader->next_seq};
+    phases_take(c, &commit, out);
+    return true;
+}
+
+static void commit_send(struct broker_conn *c, struct stores_commit *progress, usec_t patience)
+{
     struct stores_session s = broker_inbox_of(c);
-    reader->is_committing = true;
+    progress->patience = patience;
+    c->deliver.reader->is_committing = true;
+    c->deliver.reader->is_commit_patient = patience > 0;
     broker_conn_ref(c);
-    struct stores_commit progress = {.acked_seq = commit.head_seq - 1,
-                                     .qos0_acked_seq = reader->qos0_acked_seq,
-                                     .offset = offset_take(reader, commit.head_seq),
-                                     .sent_seq = reader->next_seq};
-    phases_take(c, &commit, &progress);
-    progress.patience = is_commit_awaited(c) ? 0 : net_pace_patience_max(c->loop->net);
-    reader->is_commit_patient = progress.patience > 0;
-    stores_commit(c->loop->stores, &s, &progress, commit_done, c);
+    stores_commit(c->loop->stores, &s, progress, commit_done, c);
+}
+
+void broker_inbox_reader_commit(struct broker_conn *c)
+{
+    struct stores_commit progress;
+    if (!session_is_persistent(c->session))
+        return;
+
+    if (c->deliver.reader->is_committing)
+        hurry_commit(c);
+    else if (progress_take(c, &progress))
+        commit_send(c, &progress, is_commit_awaited(c) ? 0 : net_pace_patience_max(c->loop->net));
 }
 
 /* Does not wait for a commit in progress: the inbox applies both in their order. */
-uint64_t broker_inbox_reader_commit_last(struct broker_conn *c)
+uint64_t broker_inbox_reader_commit_last(struct broker_conn *c, usec_t patience)
 {
     struct broker_inbox_reader *reader = c->deliver.reader;
-    reader->is_committing = false;
-    broker_inbox_reader_commit(c);
+    struct stores_commit progress;
+    if (session_is_persistent(c->session) && progress_take(c, &progress))
+        commit_send(c, &progress, patience);
     return reader->next_seq > reader->dup_seq ? reader->next_seq : reader->dup_seq;
 }
 

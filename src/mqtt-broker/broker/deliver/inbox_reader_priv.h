@@ -87,7 +87,7 @@ void broker_inbox_reader_commit(struct broker_conn *c);
 
 /* The same before a detach, after which the inbox accepts no commit of this connection. Returns a seq
  * above all messages that were sent to the client, on this connection or earlier. */
-uint64_t broker_inbox_reader_commit_last(struct broker_conn *c);
+uint64_t broker_inbox_reader_commit_last(struct broker_conn *c, usec_t patience);
 /* That seq for a connection that has ended during its attach. */
 uint64_t broker_inbox_reader_sent_before(const struct stores_attached *a);
 

@@ -42,8 +42,6 @@ void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*
 /* Makes a continued session a member of its shared subscriptions. filters: for
  * stores_session_filter. */
 void broker_member_resume(struct broker_conn *c, struct str filters);
-/* The same if the attach has not listed them. */
-void broker_member_resume_later(struct broker_conn *c);
 /* The access rules have changed: c leaves and joins its named queues, and with a persistent session its
  * groups. */
 void broker_member_reauthorize(struct broker_conn *c);

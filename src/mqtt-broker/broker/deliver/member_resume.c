@@ -40,6 +40,8 @@ struct resume {
     uint32_t member_changes;
 };
 
+static void read_and_resume(struct broker_conn *c);
+
 /* The list may be older than a SUBSCRIBE or UNSUBSCRIBE of this connection: then it is read again. */
 static void on_session_read(void *arg, enum outcome outcome, const struct stores_session_info *s)
 {
@@ -50,13 +52,13 @@ static void on_session_read(void *arg, enum outcome outcome, const struct stores
     if (c->is_open && outcome == OUTCOME_OK && is_current)
         broker_member_resume(c, s->filters);
     else if (c->is_open && outcome == OUTCOME_OK)
-        broker_member_resume_later(c);
+        read_and_resume(c);
     else if (c->is_open && outcome != OUTCOME_E_STOPPED)
         broker_conn_kick_for_store(c);
     broker_conn_unref(c);
 }
 
-void broker_member_resume_later(struct broker_conn *c)
+static void read_and_resume(struct broker_conn *c)
 {
     struct resume *resume = mem_alloc(sizeof(*resume));
     *resume = (struct resume){c, c->deliver.member_changes};
@@ -87,7 +89,7 @@ void broker_member_reauthorize(struct broker_conn *c)
     if (!c->is_open || !session_is_persistent(c->session))
         return;
     if (c->deliver.reader->has_denied_group)
-        broker_member_resume_later(c);
+        read_and_resume(c);
     c->deliver.reader->has_denied_group = false;
     if (broker_member_exists(c))
         reauthorize_groups(c);

@@ -31,6 +31,7 @@
 #include "broker/report/report_priv.h"
 #include "codec/cursor.h"
 #include "dist/index.h"
+#include "net/pace.h"
 
 /* messages per page */
 #define PAGE_MAX ((uint32_t)capacity("page of retained messages", 64, 1))
@@ -412,8 +413,13 @@ static void save_position(struct broker_retained *r)
     struct buf position = {0};
     if (!r->is_complete)
         position_put(&position, &r->sub, r->messages_left, buf_str(&r->after));
-    stores_replay_save(c->loop->stores, &s,
-                       &(struct stores_replay){r->filter.view, buf_str(&position)}, save_done, r);
+
+    /* Nothing waits for the end of the only replay. */
+    struct stores_replay replay = {.filter = r->filter.view, .position = buf_str(&position)};
+    const struct broker_replays *all = c->deliver.replays;
+    if (r->is_complete && c->is_open && list_empty(&all->unstarted) && list_empty(&all->waiting))
+        replay.patience = net_pace_patience_max(c->loop->net);
+    stores_replay_save(c->loop->stores, &s, &replay, save_done, r);
     buf_deinit(&position);
 }
 

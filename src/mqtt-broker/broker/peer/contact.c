@@ -23,6 +23,7 @@
 #include "base/mem.h"
 #include "broker/deliver/deliver_priv.h"
 #include "broker/peer/arrivals_priv.h"
+#include "broker/route/wide_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/forgotten.h"
 #include "codec/cursor.h"
@@ -178,6 +179,9 @@ static struct contact_out step(struct broker_loop *l, struct contact_event ev)
     observe(l, &ev);
     struct contact_out out = contact_step(&l->peer.contact, &ev);
     stores_hold_after(l->stores, l->peer.contact.present_until);
+    if (out.missed_before ||
+        contact_may_have_seemed_dead(&l->peer.contact, /*opened_at=*/0, ev.now))
+        broker_wide_pause(l->broker, ev.now);
     if (l->peer.contact.round != round) /* a round begins with requests */
         net_timer_set(l->net, &l->peer.poll_timer, ev.now);
     if (out.gives_up)

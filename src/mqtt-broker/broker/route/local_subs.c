@@ -2,16 +2,16 @@
  *
  * States of a filter on its home loop:
  *
- *   (none) --JOIN--> ADDING --route_done--> ON --last LEAVE--> REMOVING --route_done--> (none)
+ *   (none) --JOIN or HOLD--> being added --route_done--> on --last LEAVE or RELEASE--> (none)
  *
- * REMOVING returns to ADDING if a JOIN has come in the meantime. A filter that is ON is a
- * broker_filter in the host slot of the index. ADDING and REMOVING are a struct route_change.
+ * A filter that is on is a broker_filter in the host slot of the index. Nobody waits for the removal of its
+ * route: a later addition has a higher incarnation.
  *
  * 1. Only the home loop sets bits of the mask. Only loop j clears bit j.
  * 2. The list of loop j is empty when bit j is clear.
  * 3. broker_filter_members(l, sub->filter)->sub[sub->member_index] == sub. The home loop links that
  *    list before it sets the bit.
- * 4. A filter is freed when all bits are clear and every loop has ended its turn.
+ * 4. A filter is freed when all bits are clear, no loop holds it, and every loop has ended its turn.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/route/local_subs_priv.h"
@@ -19,31 +19,34 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/core/conn_priv.h"
+#include "broker/route/wide_priv.h"
 
-enum route_change_state { ADDING, REMOVING };
+/* JOIN and HOLD go to the home loop and back. The others go to the home loop only. */
+enum message_kind { JOIN, LEAVE, HOLD, RELEASE };
 
-/* JOIN goes to the home loop and back. LEAVE goes to the home loop only. */
 struct local_subs_message {
     struct net_message message;
     struct broker_loop *from, *home;
-    struct local_subs_message *next; /* the next JOIN that waits for the same route_change */
+    struct local_subs_message *next; /* the next one that waits for the same addition */
     struct broker_tenant *tenant;
     struct broker_sub *sub;
-    broker_local_subs_done *done;
+    union {
+        broker_local_subs_done *joined;
+        stores_done *held;
+    };
     void *arg;
     uint64_t hash;
-    int outcome;
-    bool is_leave;
+    enum outcome outcome;
+    enum message_kind kind;
     struct str text;
 };
 
-/* A filter whose route is being added or removed. */
-struct route_change {
+/* A filter whose route is being added. */
+struct addition {
     struct broker_loop *home;
     struct broker_tenant *tenant;
-    enum route_change_state state;
     uint64_t hash;
-    struct local_subs_message *first, **last; /* JOINs that wait for the route */
+    struct local_subs_message *first, **last; /* those that wait for the route */
     struct str text;
 };
 
@@ -57,11 +60,11 @@ static uint64_t hash_of(const struct broker *b, const struct broker_tenant *t, s
     return hash_str(text, b->seed + t->index);
 }
 
-static bool route_change_eq(const void *item, const void *key)
+static bool addition_eq(const void *item, const void *key)
 {
-    const struct route_change *t = item;
+    const struct addition *a = item;
     const struct filter_key *k = key;
-    return t->tenant == k->tenant && str_eq(t->text, k->text);
+    return a->tenant == k->tenant && str_eq(a->text, k->text);
 }
 
 struct broker_filter *broker_filter_find(const struct broker_loop *l,
@@ -124,37 +127,66 @@ static bool member_add(struct broker_filter *f, struct broker_sub *sub)
 
 /* ---- on the home loop ---- */
 
-static void join_reply(struct local_subs_message *m, struct broker_filter *f, int outcome);
+static void reply(struct local_subs_message *m, struct broker_filter *f, enum outcome outcome);
 static void route_done(void *arg, enum outcome outcome);
 
-static void route_start(struct route_change *change, enum route_change_state state)
+static struct addition *addition_find(const struct broker_loop *home, struct broker_tenant *tenant,
+                                      struct str text, uint64_t hash)
 {
-    struct stores_route r = {.tenant = change->tenant->name.view, .filter = change->text};
-    change->state = state;
-    if (state == ADDING)
-        stores_route_add(change->home->stores, &r, route_done, change);
+    return map_find(&home->route.additions, hash, addition_eq, &(struct filter_key){tenant, text});
+}
+
+static struct addition *addition_new(struct broker_loop *home, const struct local_subs_message *m)
+{
+    struct addition init = {.home = home, .tenant = m->tenant, .hash = m->hash, .text = m->text};
+    struct addition *a = STR_PACK(&init, &init.text);
+    a->last = &a->first;
+    map_put(&home->route.additions, m->hash, a);
+    return a;
+}
+
+static void addition_free(struct addition *a)
+{
+    must(map_del(&a->home->route.additions, a->hash, a));
+    mem_free(a);
+}
+
+static void addition_push(struct addition *a, struct local_subs_message *m)
+{
+    m->next = NULL;
+    *a->last = m;
+    a->last = &m->next;
+}
+
+static struct local_subs_message *addition_pop(struct addition *a)
+{
+    struct local_subs_message *m = a->first;
+    if (m)
+        a->first = m->next;
+    if (!a->first)
+        a->last = &a->first;
+    return m;
+}
+
+/* May free the addition. A wide route gets no wider one. */
+static void route_add(struct addition *a)
+{
+    struct stores_route r = {.tenant = a->tenant->name.view, .filter = a->text};
+    if (a->first->kind == HOLD)
+        stores_route_add(a->home->stores, &r, route_done, a);
     else
-        stores_route_del(change->home->stores, &r, route_done, change);
+        broker_wide_add(a->home, a->tenant, a->text, route_done, a);
 }
 
-static struct route_change *route_change_new(struct broker_loop *home, struct broker_tenant *tenant,
-                                             struct str text, uint64_t hash)
+/* The other nodes remove all routes of a process that stops. */
+static void route_del(struct broker_loop *home, struct broker_tenant *tenant, struct str text)
 {
-    struct route_change init = {.home = home, .tenant = tenant, .hash = hash, .text = text};
-    struct route_change *change = STR_PACK(&init, &init.text);
-    change->last = &change->first;
-    map_put(&home->route.route_changes, hash, change);
-    return change;
-}
-
-static void route_change_free(struct route_change *change)
-{
-    must(map_del(&change->home->route.route_changes, change->hash, change));
-    mem_free(change);
+    if (!home->broker->is_stopping)
+        broker_wide_del(home, tenant, text);
 }
 
 /* Gives the loop of a JOIN its list and its bit. */
-static void join_grant(struct local_subs_message *m, struct broker_filter *f)
+static void grant_join(const struct local_subs_message *m, struct broker_filter *f)
 {
     struct broker_members *last = &f->members;
     while (last->loop_index != m->from->index && members_next(last))
@@ -166,108 +198,103 @@ static void join_grant(struct local_subs_message *m, struct broker_filter *f)
     }
     atomic_fetch_or_explicit(&f->mask, (uint64_t)1 << m->from->index, memory_order_release);
     atomic_fetch_add_explicit(&m->home->broker->local_subs_version, 1, memory_order_release);
-    join_reply(m, f, 0);
 }
 
-/* Takes a filter without subscribers out of its host slot, and removes its route. */
-static void filter_remove(struct broker_filter *f, struct route_change *change)
+static void grant(struct local_subs_message *m, struct broker_filter *f)
 {
-    must(dist_filter_host_set(f->entry, f, NULL) == 0);
-    net_loop_free_later(change->home->net, f, filter_free);
-    if (change->home->broker->is_stopping) /* the other nodes remove all routes of this process */
-        route_change_free(change);
+    if (m->kind == HOLD)
+        atomic_fetch_add_explicit(&f->members.hold_count, 1, memory_order_relaxed);
     else
-        route_start(change, REMOVING);
+        grant_join(m, f);
+    reply(m, f, OUTCOME_OK);
 }
 
-/* The index has the route. Fills its host slot and completes the JOINs that wait. */
-static void route_added(struct route_change *change)
+/* Takes a filter that nobody needs out of its host slot, and removes its route. */
+static void remove_if_unused(struct broker_loop *home, struct broker_filter *f,
+                             struct broker_tenant *tenant, struct str text)
 {
-    struct dist_filter *entry =
-        dist_index_find(change->home->routes, change->tenant->name.view, change->text);
+    if (atomic_load_explicit(&f->mask, memory_order_acquire) != 0 || broker_filter_is_held(f))
+        return;
+
+    must(dist_filter_host_set(f->entry, f, NULL) == 0);
+    net_loop_free_later(home->net, f, filter_free);
+    route_del(home, tenant, text);
+}
+
+/* The index has the route. Fills its host slot and answers the messages that wait. */
+static void route_added(struct addition *a)
+{
+    struct dist_filter *entry = dist_index_find(a->home->routes, a->tenant->name.view, a->text);
     struct broker_filter *f = NULL;
     if (entry) {
         must(dist_filter_host(entry) == NULL);
         f = mem_new(sizeof(*f));
         f->entry = entry;
-        members_init(&f->members, change->first->from);
+        members_init(&f->members, a->first->from);
         if (dist_filter_host_set(entry, NULL, f))
             f = mem_free(f);
     }
     if (!f) { /* The route was removed in the meantime: add it again. */
-        route_start(change, ADDING);
+        route_add(a);
         return;
     }
-    while (change->first) {
-        struct local_subs_message *m = change->first;
-        change->first = m->next;
-        if (!change->first)
-            change->last = &change->first;
-        join_grant(m, f);
-    }
+
+    for (struct local_subs_message *m; (m = addition_pop(a)) != NULL;)
+        grant(m, f);
+
     /* Subscribers of this loop may have left at once, and home_leave has ignored that. */
-    if (atomic_load_explicit(&f->mask, memory_order_acquire) == 0)
-        filter_remove(f, change);
-    else
-        route_change_free(change);
+    remove_if_unused(a->home, f, a->tenant, a->text);
+    addition_free(a);
 }
 
-/* Callback of the stores for the route of a filter. New JOINs during a removal add the route
- * again. */
 static void route_done(void *arg, enum outcome outcome)
 {
-    struct route_change *change = arg;
-    if (change->state == REMOVING && change->first) {
-        route_start(change, ADDING);
-    } else if (change->state == ADDING && outcome == OUTCOME_OK) {
-        route_added(change);
-    } else {
-        while (change->first) {
-            struct local_subs_message *m = change->first;
-            change->first = m->next;
-            if (!change->first)
-                change->last = &change->first;
-            join_reply(m, NULL, (int)outcome);
-        }
-
-        /* An addition that got no answer may have been executed. */
-        if (change->state == ADDING && !change->home->broker->is_stopping)
-            route_start(change, REMOVING);
-        else
-            route_change_free(change);
+    struct addition *a = arg;
+    if (outcome == OUTCOME_OK) {
+        route_added(a);
+        return;
     }
+
+    for (struct local_subs_message *m; (m = addition_pop(a)) != NULL;)
+        reply(m, NULL, outcome);
+
+    /* An addition that got no answer may have been executed. */
+    route_del(a->home, a->tenant, a->text);
+    addition_free(a);
 }
 
-/* Processes a JOIN on the home loop. The first subscriber of the node adds the route. */
+/* Processes a JOIN or HOLD on the home loop. The first one of the node adds the route. */
 static void home_join(struct broker_loop *home, struct local_subs_message *m)
 {
-    struct filter_key key = {m->tenant, m->text};
-    struct route_change *change =
-        map_find(&home->route.route_changes, m->hash, route_change_eq, &key);
-    if (!change) {
-        struct broker_filter *f = broker_filter_find(home, m->tenant, m->text);
-        if (f) {
-            join_grant(m, f);
-            return;
-        }
-        change = route_change_new(home, m->tenant, m->text, m->hash);
-        route_start(change, ADDING);
+    struct addition *a = addition_find(home, m->tenant, m->text, m->hash);
+    if (a) {
+        addition_push(a, m);
+        return;
     }
-    m->next = NULL;
-    *change->last = m;
-    change->last = &m->next;
+
+    struct broker_filter *f = broker_filter_find(home, m->tenant, m->text);
+    if (f) {
+        grant(m, f);
+        return;
+    }
+
+    a = addition_new(home, m);
+    addition_push(a, m);
+    route_add(a);
 }
 
-/* Processes a LEAVE on the home loop. The last subscriber of the node removes the route. */
+/* Processes a LEAVE or RELEASE on the home loop. The last one of the node removes the route. */
 static void home_leave(struct broker_loop *home, struct local_subs_message *m)
 {
-    struct filter_key key = {m->tenant, m->text};
     struct broker_filter *f = broker_filter_find(home, m->tenant, m->text);
-    bool is_changing = map_find(&home->route.route_changes, m->hash, route_change_eq, &key) != NULL;
+    must(f || m->kind == LEAVE);
+    if (m->kind == RELEASE)
+        atomic_fetch_sub_explicit(&f->members.hold_count, 1, memory_order_relaxed);
+
     /* Several loops may have sent a LEAVE, so that the filter can already be gone or have new
      * subscribers. */
-    if (f && !is_changing && atomic_load_explicit(&f->mask, memory_order_acquire) == 0)
-        filter_remove(f, route_change_new(home, m->tenant, m->text, m->hash));
+    if (f && !addition_find(home, m->tenant, m->text, m->hash))
+        remove_if_unused(home, f, m->tenant, m->text);
     mem_free(m);
 }
 
@@ -275,49 +302,52 @@ static void on_home_message(struct net_loop *here, struct net_message *message)
 {
     struct local_subs_message *m = container_of(message, struct local_subs_message, message);
     (void)here;
-    if (m->is_leave)
-        home_leave(m->home, m);
-    else
+    if (m->kind == JOIN || m->kind == HOLD)
         home_join(m->home, m);
+    else
+        home_leave(m->home, m);
 }
 
 /* ---- on the subscriber's loop ---- */
 
 static void message_send(struct local_subs_message *m);
 
-/* Completes a JOIN on the loop of the subscriber. While the reply was on its way, the last
- * subscriber of this loop may have left and the filter may be gone. Then the JOIN is sent again,
- * behind that LEAVE. */
-static void join_finish(struct local_subs_message *m, struct broker_filter *f)
+/* Completes a JOIN or HOLD on its loop. While the reply was on its way, the last subscriber of this
+ * loop may have left and the filter may be gone. Then the JOIN is sent again, behind that LEAVE. */
+static void finish(struct local_subs_message *m, struct broker_filter *f)
 {
-    if (m->outcome == 0 && !member_add(f, m->sub)) {
+    if (m->kind == JOIN && m->outcome == OUTCOME_OK && !member_add(f, m->sub)) {
         message_send(m);
         return;
     }
-    m->done(m->sub, m->outcome, m->arg);
+
+    if (m->kind == HOLD)
+        m->held(m->arg, m->outcome);
+    else
+        m->joined(m->sub, (int)m->outcome, m->arg);
     mem_free(m);
 }
 
-static void on_join_reply(struct net_loop *here, struct net_message *message)
+static void on_reply(struct net_loop *here, struct net_message *message)
 {
     struct local_subs_message *m = container_of(message, struct local_subs_message, message);
     (void)here;
-    join_finish(m, broker_filter_find(m->from, m->tenant, m->text));
+    finish(m, broker_filter_find(m->from, m->tenant, m->text));
 }
 
-static void join_reply(struct local_subs_message *m, struct broker_filter *f, int outcome)
+static void reply(struct local_subs_message *m, struct broker_filter *f, enum outcome outcome)
 {
     m->outcome = outcome;
     if (m->from == m->home)
-        join_finish(m, f);
+        finish(m, f);
     else
-        net_loop_post(m->home->net, m->from->net, &m->message, on_join_reply);
+        net_loop_post(m->home->net, m->from->net, &m->message, on_reply);
 }
 
-static struct local_subs_message *message_new(struct broker_loop *l, struct broker_tenant *tenant,
-                                              struct str text)
+static struct local_subs_message *message_new(struct broker_loop *l, enum message_kind kind,
+                                              struct broker_tenant *tenant, struct str text)
 {
-    struct local_subs_message init = {.from = l, .tenant = tenant, .text = text};
+    struct local_subs_message init = {.from = l, .kind = kind, .tenant = tenant, .text = text};
     struct local_subs_message *m = STR_PACK(&init, &init.text);
     m->hash = hash_of(l->broker, tenant, text);
     m->home = &l->broker->loop[m->hash % l->broker->loop_count];
@@ -341,11 +371,26 @@ void broker_local_subs_join(struct broker_sub *sub, struct str filter, struct br
         done(sub, 0, arg);
         return;
     }
-    struct local_subs_message *m = message_new(sub->conn->loop, sub->conn->tenant, filter);
+    struct local_subs_message *m = message_new(sub->conn->loop, JOIN, sub->conn->tenant, filter);
     m->sub = sub;
-    m->done = done;
+    m->joined = done;
     m->arg = arg;
     message_send(m);
+}
+
+void broker_local_subs_hold(struct broker_loop *l, struct broker_tenant *tenant, struct str filter,
+                            stores_done *done, void *arg)
+{
+    struct local_subs_message *m = message_new(l, HOLD, tenant, filter);
+    m->held = done;
+    m->arg = arg;
+    message_send(m);
+}
+
+void broker_local_subs_release(struct broker_loop *l, struct broker_tenant *tenant,
+                               struct str filter)
+{
+    message_send(message_new(l, RELEASE, tenant, filter));
 }
 
 struct broker_loop *broker_local_subs_home(struct broker *b, const struct broker_tenant *tenant,
@@ -357,10 +402,10 @@ struct broker_loop *broker_local_subs_home(struct broker *b, const struct broker
 bool broker_local_subs_needs_route(struct broker_loop *home, struct broker_tenant *tenant,
                                    struct str filter)
 {
-    struct filter_key key = {tenant, filter};
-    const struct route_change *change = map_find(
-        &home->route.route_changes, hash_of(home->broker, tenant, filter), route_change_eq, &key);
-    return (change && change->state == ADDING) || broker_filter_find(home, tenant, filter) != NULL;
+    if (broker_wide_is_covered(home, tenant, filter))
+        return false;
+    return addition_find(home, tenant, filter, hash_of(home->broker, tenant, filter)) != NULL ||
+           broker_filter_find(home, tenant, filter) != NULL;
 }
 
 void broker_local_subs_leave(struct broker_sub *sub)
@@ -382,8 +427,7 @@ void broker_local_subs_leave(struct broker_sub *sub)
     m->cap_log2 = 0;
     char text[DIST_TEXT_MAX];
     struct local_subs_message *message =
-        message_new(l, sub->conn->tenant, broker_filter_text(f, text));
-    message->is_leave = true;
+        message_new(l, LEAVE, sub->conn->tenant, broker_filter_text(f, text));
     atomic_fetch_and_explicit(&f->mask, ~((uint64_t)1 << l->index), memory_order_release);
     atomic_fetch_add_explicit(&l->broker->local_subs_version, 1, memory_order_release);
     message_send(message); /* f may be freed from here on */

@@ -29,8 +29,8 @@ struct broker_sub {
     uint32_t as_published : 1; /* Retain As Published */
 };
 
-/* The subscribers of one filter on one loop. The home loop sets `next` and `loop_index`, and the
- * other fields belong to that loop. */
+/* The subscribers of one filter on one loop. The home loop sets `next`, `loop_index` and
+ * `hold_count`, and the other fields belong to that loop. */
 struct broker_members {
     struct broker_members *_Atomic next; /* those of another loop */
     struct broker_sub **sub;             /* &only while cap_log2 is 0 */
@@ -38,6 +38,8 @@ struct broker_members {
     uint32_t count;
     uint8_t cap_log2;
     uint8_t loop_index;
+    /* Only in the first one, which has this byte to spare: the loops that hold the filter. */
+    _Atomic uint8_t hold_count;
 };
 
 /* Most filters have one subscriber, so the size does not depend on the number of loops. */
@@ -73,11 +75,22 @@ void broker_local_subs_join(struct broker_sub *sub, struct str filter, struct br
  * caller then owns sub. */
 void broker_local_subs_leave(struct broker_sub *sub);
 
+/* Makes this node keep a route for the filter without a subscriber, as a wide route (wide_priv.h). done is called
+ * on l, now or later. After OK, release the filter. A loop holds a filter at most once. */
+void broker_local_subs_hold(struct broker_loop *l, struct broker_tenant *tenant, struct str filter,
+                            stores_done *done, void *arg);
+void broker_local_subs_release(struct broker_loop *l, struct broker_tenant *tenant,
+                               struct str filter);
+
+static inline bool broker_filter_is_held(const struct broker_filter *f)
+{
+    return atomic_load_explicit(&f->members.hold_count, memory_order_relaxed) > 0;
+}
+
 /* The loop that adds and removes the route of this filter. Any thread. */
 struct broker_loop *broker_local_subs_home(struct broker *b, const struct broker_tenant *tenant,
                                            struct str filter);
 
-/* Tells whether this node has subscribers of the filter, or is adding one. Call it on the home
- * loop. */
+/* Tells whether the cluster must have a route of this node for the filter. Call it on the home loop. */
 bool broker_local_subs_needs_route(struct broker_loop *home, struct broker_tenant *tenant,
                                    struct str filter);

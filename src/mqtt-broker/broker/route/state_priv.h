@@ -5,13 +5,13 @@
 
 #include "base/list.h"
 #include "base/map.h"
+#include "dist/index.h"
 #include "net/loop.h"
 
 struct broker_loop;
 
 struct broker_route_loop {
-    struct map
-        route_changes;       /* filters with this home loop whose route is being added or removed */
+    struct map additions;    /* filters with this home loop whose route is being added */
     uint64_t member_version; /* counts changes of the subscribers of this loop */
     struct broker_target_cache {
         struct broker_audience_filter *filter; /* of the entry that is being built */
@@ -24,6 +24,15 @@ struct broker_route_loop {
         struct dist_match *match; /* scratch space for one match */
         struct broker_targets *from_lookup; /* the result of broker_targets_from_lookup */
     } targets;
+    struct broker_wide_routes { /* wide.c */
+        struct map by_pattern, covered;
+        struct list routes;
+        struct list adding; /* covered filters whose own route is being added */
+        size_t adding_count;
+        bool has_overdue_filters; /* they wait for those additions */
+        struct net_timer timer;
+        struct dist_match match; /* scratch space */
+    } wide;
     /* subscriptions of this loop that the index does not have yet (pending.c) */
     struct dist_index *pending_wildcards;
     struct broker_pending *_Atomic *pending_exact;

@@ -177,7 +177,7 @@ void broker_targets_init(struct broker_loop *l)
 
 void broker_targets_deinit(struct broker_loop *l)
 {
-    map_deinit(&l->route.route_changes);
+    map_deinit(&l->route.additions);
     net_timer_del(l->net, &l->route.targets.sweep);
     entries_free(l, &l->route.targets.by_topic);
     l->route.targets.seen = mem_free(l->route.targets.seen);

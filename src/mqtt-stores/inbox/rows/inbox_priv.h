@@ -54,6 +54,7 @@ struct inbox_session {
     uint64_t incarnation, attach_seq;
     uint64_t token; /* of the last attach */
     uint64_t created_hlc, detached_hlc;
+    uint64_t settled_hlc; /* as in struct inbox_reply */
     /* while detached: all messages below this seq were sent to the client; 0: unknown */
     uint64_t sent;
     /* per queue: the last finished seq, and the seq of the next new message */
@@ -68,6 +69,7 @@ struct inbox_session {
     bool qos0_drop_oldest;
     bool is_bound;         /* to its user */
     bool is_caught_up;     /* all that the QoS 0 queue has was pushed to the present owner */
+    bool may_predict;      /* its owners may predict exchanges (sessions/predict.c) */
     uint8_t overdrawn_kib; /* not replicated: see inbox_queue_set_overdrawn */
     char client[];         /* then the user name */
 };

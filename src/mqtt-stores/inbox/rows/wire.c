@@ -89,6 +89,7 @@ void inbox_command_attach(struct buf *out, const struct inbox_attach *a)
                   (a->clean_start ? INBOX_FLAG_CLEAN : 0u) |
                       (a->qos0_drop_oldest ? INBOX_FLAG_DROP_OLDEST : 0u) |
                       (a->binds_user ? INBOX_FLAG_BOUND : 0u) |
+                      (a->may_settle ? INBOX_FLAG_SETTLED : 0u) |
                       (a->ignores_binding ? INBOX_FLAG_IGNORES_BINDING : 0u));
     inbox_put_u64(out, INBOX_TAG(attach_command, expiry_sec), a->expiry_sec);
     inbox_put_u64(out, INBOX_TAG(attach_command, limit), a->limit);
@@ -110,7 +111,9 @@ void inbox_command_detach(struct buf *out, const struct inbox_detach *d)
     command_begin(out, INBOX_K_DETACH);
     inbox_put_ref(out, &d->ref);
     inbox_put_u64(out, INBOX_TAG(detach_command, expiry_sec), d->expiry_sec);
-    inbox_put_u64(out, INBOX_TAG(detach_command, flags), d->keep_will ? INBOX_FLAG_KEEP_WILL : 0u);
+    inbox_put_u64(out, INBOX_TAG(detach_command, flags),
+                  (d->keep_will ? INBOX_FLAG_KEEP_WILL : 0u) |
+                      (d->is_settled ? INBOX_FLAG_SETTLED : 0u));
     inbox_put_u64(out, INBOX_TAG(detach_command, sent), d->sent);
     inbox_put_str(out, INBOX_TAG(detach_command, reason), d->reason);
     inbox_put_u64(out, INBOX_TAG(detach_command, will_delay_sec_min), d->will_delay_sec_min);
@@ -329,6 +332,10 @@ void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
     inbox_put_u64(out, INBOX_TAG(packet_command, claim), packet->claim);
     inbox_put_u64(out, INBOX_TAG(packet_command, counter), packet->counter);
     inbox_put_u64(out, INBOX_TAG(packet_command, content), packet->content);
+    inbox_put_u64(out, INBOX_TAG(packet_command, exchange), packet->exchange);
+    inbox_put_u64(out, INBOX_TAG(packet_command, flags),
+                  (packet->may_predict ? INBOX_FLAG_PREDICTS : 0u) |
+                      (packet->is_dup ? INBOX_FLAG_DUP : 0u));
 }
 
 void inbox_exchanges_add(struct buf *list, uint16_t packet_id, uint64_t exchange)
@@ -424,6 +431,8 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->qos0_next = f.qos0_next;
     out->sent = f.sent;
     out->exchange = f.exchange;
+    out->next_exchange = f.next_exchange;
+    out->settled_hlc = f.settled_hlc;
     out->dropped = f.dropped;
     out->floor = f.floor;
     out->token = f.token;

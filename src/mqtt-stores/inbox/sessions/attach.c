@@ -98,6 +98,8 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     inbox_put_u64(reply, INBOX_TAG(reply_record, sent), s->sent);
     inbox_put_u64(reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
     inbox_put_u64(reply, INBOX_TAG(reply_record, sub_count), s->sub_count);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, settled_hlc), s->settled_hlc);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, next_exchange), inbox_predict_next(s));
     inbox_put_owner(reply, old);
     inbox_replay_reply_put(reply, s);
     size_t opened = codec_record_open(reply, INBOX_TAG(reply_record, groups));
@@ -127,7 +129,7 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     }
     codec_record_close(reply, opened);
     opened = codec_record_open(reply, INBOX_TAG(reply_record, received));
-    for (size_t i = 0; i < s->live->inbound_count; i++)
+    for (size_t i = inbox_predict_doubt(s) != NULL; i < s->live->inbound_count; i++)
         inbox_exchanges_add(reply, s->live->inbound[i].packet_id, s->live->inbound[i].exchange);
     codec_record_close(reply, opened);
 }
@@ -155,6 +157,18 @@ static bool refuse_attach(struct inbox_apply_ctx *st, const struct inbox_session
         return true;
     }
     return false;
+}
+
+/* A connection whose node has died may have left a subscription without its route, or a message of QoS 2 that only
+ * its receivers have. */
+static void doubt_former_connection(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    if (s->owner_entry != NULL) {
+        inbox_notify_routes_in_doubt(st, s);
+        s->settled_hlc = 0;
+    }
+    if (s->settled_hlc == 0)
+        inbox_predict_begin_doubt(st, s);
 }
 
 /* Makes the sender the owner of the session: resumes the stored one or creates a new one. */
@@ -195,8 +209,7 @@ void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields)
     }
     bool is_present = s != NULL;
     if (is_present) {
-        if (s->owner_entry != NULL)
-            inbox_notify_routes_in_doubt(st, s);
+        doubt_former_connection(st, s);
         end_former_will(st, s);
         if (inbox_session_segments(s) != NULL)
             inbox_expiry_estimate_sent(s);
@@ -211,6 +224,8 @@ void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields)
         s->incarnation = inbox_new_incarnation(s, st->in->hlc, former);
         s->created_hlc = st->in->hlc;
     }
+    if (s->settled_hlc == 0 && (f.flags & INBOX_FLAG_SETTLED))
+        s->settled_hlc = st->in->hlc;
     s->attach_seq++;
     s->token = token;
     s->is_bound |= (f.flags & INBOX_FLAG_BOUND) != 0;
@@ -248,6 +263,8 @@ void inbox_apply_detach(struct inbox_apply_ctx *st, struct str fields)
 
     if (!(f.flags & INBOX_FLAG_KEEP_WILL))
         inbox_session_drop_will(st, s);
+    if (!(f.flags & INBOX_FLAG_SETTLED))
+        s->settled_hlc = 0;
     s->expiry_sec = (uint32_t)f.expiry_sec;
     s->sent = f.sent;
     inbox_session_amend_will(st, s, (uint32_t)f.will_delay_sec_min, f.alive_hlc);

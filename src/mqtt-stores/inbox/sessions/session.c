@@ -262,6 +262,7 @@ void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_sessio
 {
     inbox_presence_end(st, s, STR("NODE_FAILED"));
     inbox_notify_routes_in_doubt(st, s);
+    s->settled_hlc = 0;
     if (s->expiry_sec == 0)
         remember_orphan(st->m, s);
     inbox_session_amend_will(st, s, /*delay_sec_min=*/0, alive_hlc);

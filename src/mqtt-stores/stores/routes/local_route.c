@@ -44,10 +44,12 @@ static void on_written(struct net_loop *here, struct net_message *message)
 static void write_route(struct stores_local_route *request)
 {
     struct dist_index *index = request->client->stores->index;
-    int ignored = request->is_add
-                      ? dist_index_add(index, DIST_OWNER_HOST, request->route, /*member_max=*/0)
-                      : dist_index_del(index, DIST_OWNER_HOST, request->route);
-    (void)ignored; /* A table may have added or removed the route in the meantime. */
+    int result = request->is_add
+                     ? dist_index_add(index, DIST_OWNER_HOST, request->route, /*member_max=*/0)
+                     : dist_index_del(index, DIST_OWNER_HOST, request->route);
+
+    /* Other results are harmless: a table may have added or removed the route in the meantime. */
+    request->is_invalid = result == DIST_E_INVALID;
 }
 
 /* Runs on the loop that writes the index. */

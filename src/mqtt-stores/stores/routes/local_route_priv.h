@@ -3,7 +3,7 @@
  *
  * A node without all ranges of dist asks other nodes which subscriptions match (stores_match). Its
  * live subscriptions still need entries in its own index, as the broker attaches its subscribers to
- * them.
+ * them. So do those that a wider route covers (stores_local_route_add).
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -20,6 +20,7 @@ struct stores_local_route {
     struct stores_client *client;   /* its loop gets the answer */
     const struct dist_route *route; /* must live until done */
     bool is_add;
+    bool is_invalid; /* the result */
     void (*done)(
         struct stores_local_route *request); /* called on the loop of `client`, maybe at once */
 };

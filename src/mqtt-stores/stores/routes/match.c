@@ -4,6 +4,10 @@
  * therefore has every route that was confirmed before the question.  The persistent sessions of a
  * large filter follow afterwards, page by page.
  *
+ * A route may be replaced by one in another range: a wide route by a narrow one, or the filter of a named queue.
+ * The new one is added first. But its range may have answered just before that, and the other one just after the
+ * removal. So the ranges before the last one are asked a second time.
+ *
  * 1. An answer is complete, or there is none.
  *
  * SPDX-License-Identifier: Apache-2.0 */
@@ -20,6 +24,8 @@
 struct match {
     struct stores_op op;
     struct buf end_key; /* end of the keys of the tenant */
+    struct buf first_key, last_range_key;
+    bool is_second_pass;
     struct buf client_prefix;
     struct buf
         prefixes; /* of the keys of the rows that are still to be read, each with its length */
@@ -53,6 +59,8 @@ static void match_end(struct match *match, enum outcome outcome)
     }
     match->cb(match->arg, outcome, match->index);
     buf_deinit(&match->end_key);
+    buf_deinit(&match->first_key);
+    buf_deinit(&match->last_range_key);
     buf_deinit(&match->client_prefix);
     buf_deinit(&match->prefixes);
     stores_op_free(&match->op);
@@ -165,8 +173,22 @@ void stores_large_matches_stop(struct stores_client *c)
 
 /* ---- the ranges ---- */
 
+static bool has_prefix(const struct match *match, struct str rows)
+{
+    struct codec_cursor c = codec_cursor_of(buf_str(&match->prefixes));
+    while (codec_cursor_left(&c) > 0) {
+        struct str prefix = codec_cursor_sized(&c);
+        if (prefix.n == rows.n + match->client_prefix.n && str_has_prefix(prefix, rows))
+            return true;
+    }
+    return false;
+}
+
 static void prefix_add(struct match *match, struct str rows)
 {
+    if (match->is_second_pass && has_prefix(match, rows))
+        return;
+
     buf_put_varint(&match->prefixes, rows.n + match->client_prefix.n);
     buf_put_str(&match->prefixes, rows);
     buf_put_str(&match->prefixes, buf_str(&match->client_prefix));
@@ -188,6 +210,24 @@ static bool add_routes_of_reply(struct match *match, struct str reply)
     return is_valid && !c.is_bad;
 }
 
+/* Sets the key of the next query. Returns false at the end. */
+static bool next_range(struct match *match, const struct kv_reply *kv)
+{
+    struct stores_op *op = &match->op;
+    if (match->is_second_pass)
+        return stores_op_next_range(op, kv, &match->last_range_key);
+    if (stores_op_next_range(op, kv, &match->end_key))
+        return true;
+    if (str_eq(buf_str(&op->key), buf_str(&match->first_key)))
+        return false;
+
+    match->is_second_pass = true;
+    buf_put_str(&match->last_range_key, buf_str(&op->key));
+    op->key.n = 0;
+    buf_put_str(&op->key, buf_str(&match->first_key));
+    return true;
+}
+
 static void on_match_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct match *match = container_of(op, struct match, op);
@@ -195,7 +235,7 @@ static void on_match_reply(struct stores_op *op, enum outcome outcome, const str
         outcome = OUTCOME_E_INVALID;
     if (outcome != OUTCOME_OK)
         match_end(match, outcome);
-    else if (stores_op_next_range(op, kv, &match->end_key))
+    else if (next_range(match, kv))
         stores_op_send(op);
     else
         read_large_filters(match);
@@ -216,6 +256,7 @@ static struct match *match_new(struct stores_client *c, struct str tenant, store
     list_init(&match->link);
     match->op.grace = CONTACT_PUBLISH_GRACE_USEC;
     dist_key_tenant(&match->op.key, &match->end_key, tenant);
+    buf_put_str(&match->first_key, buf_str(&match->op.key));
     return match;
 }
 

@@ -10,6 +10,8 @@
 
 #include "base/hash.h"
 #include "base/hex.h"
+#include "base/mem.h"
+#include "net/pace.h"
 #include "stores/routes/local_route_priv.h"
 #include "stores/core/op_priv.h"
 #include "stores/core/stores_priv.h"
@@ -236,6 +238,10 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
 
     c->ended.removal_bytes += request_bytes(request);
 
+    /* Nobody waits for the route of a node to go, so the next SUBSCRIBE shall not queue behind its sync. */
+    if (r->kind == DIST_KIND_NODE)
+        request->op.patience = net_pace_patience_max(c->net);
+
     /* A clean session ends with ten thousand filters. A later addition may pass these removals, as it has
      * a higher incarnation. That of a persistent session may have the same. */
     overtake_additions(request);
@@ -332,6 +338,44 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
     char conn_id[16];
     struct dist_route route = route_of_live_sessions(c, r, conn_id);
     stores_dist_route_del(c, &route, done, arg);
+}
+
+struct local_change {
+    struct stores_local_route request;
+    struct dist_route route;
+    stores_done *done;
+    void *arg;
+};
+
+static void on_local_change(struct stores_local_route *request)
+{
+    struct local_change *change = container_of(request, struct local_change, request);
+    if (change->done != NULL)
+        change->done(change->arg, request->is_invalid ? OUTCOME_E_INVALID : OUTCOME_OK);
+    mem_free(change);
+}
+
+static void local_change_send(struct stores_client *c, const struct stores_route *r, bool is_add,
+                              stores_done *done, void *arg)
+{
+    char conn_id[16];
+    struct local_change init = {
+        .route = route_of_live_sessions(c, r, conn_id), .done = done, .arg = arg};
+    struct local_change *change = STR_PACK(&init, DIST_ROUTE_TEXTS(init.route));
+    change->request = (struct stores_local_route){
+        .client = c, .route = &change->route, .is_add = is_add, .done = on_local_change};
+    stores_local_route_send(&change->request);
+}
+
+void stores_local_route_add(struct stores_client *c, const struct stores_route *r,
+                            stores_done *done, void *arg)
+{
+    local_change_send(c, r, /*is_add=*/true, done, arg);
+}
+
+void stores_local_route_del(struct stores_client *c, const struct stores_route *r)
+{
+    local_change_send(c, r, /*is_add=*/false, /*done=*/NULL, NULL);
 }
 
 bool stores_route_of_sub(const struct inbox_ref *session, const struct inbox_sub *sub,

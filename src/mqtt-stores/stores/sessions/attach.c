@@ -127,7 +127,8 @@ static void send_attach(struct attach *attach, uint64_t token_above)
 /* ---- result ---- */
 
 /* Completes or removes the entry that pushed messages use to find the connection. */
-static void update_live_session(struct attach *attach, struct stores_attached *result)
+static void update_live_session(struct attach *attach, const struct inbox_reply *reply,
+                                struct stores_attached *result)
 {
     struct stores_client *c = attach->op.client;
     struct stores_live_session *live = stores_live_session_find(c, attach->tenant, attach->client);
@@ -139,6 +140,9 @@ static void update_live_session(struct attach *attach, struct stores_attached *r
     }
     live->incarnation = result->incarnation;
     live->attach_seq = result->attach_seq;
+    live->settled_hlc = reply->settled_hlc;
+    live->next_exchange = reply->next_exchange;
+    live->unconfirmed_subs = live->unconfirmed_receives = 0;
 
     /* After Clean Start, a late push for the former session must not count: the reader would find no
      * messages below its number, and skip the new ones that get these numbers. */
@@ -200,7 +204,7 @@ static void report_result(struct attach *attach, enum outcome outcome,
     result.replays = replays;
     result.phases = phases;
     result.received = received;
-    update_live_session(attach, &result);
+    update_live_session(attach, reply, &result);
     attach->done(attach->arg, &result);
     attach->done = NULL;
     stores_push_deliver_deferred(attach->op.client, attach->tenant, attach->client);
@@ -498,6 +502,7 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
                                    .ignores_binding = a->ignores_binding,
                                    .will = buf_str(&c->scratch),
                                    .presence = a->presence,
+                                   .may_settle = stores_can(c, FORMAT_CAN_SETTLED_SESSIONS),
                                    .will_delay_sec = a->will_delay_sec};
     inbox_command_attach(&attach->command, &command);
     if (directory_has_registrar_failed(c->directory))

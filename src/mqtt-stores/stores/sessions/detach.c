@@ -81,13 +81,14 @@ static uint64_t alive_hlc_of(struct stores_client *c, const struct stores_detach
 }
 
 static void put_command(struct stores_op *op, const struct stores_session *s,
-                        const struct stores_detach *d)
+                        const struct stores_detach *d, bool is_settled)
 {
     struct inbox_detach command = {.ref = ref_of(s),
                                    .expiry_sec = d->expiry_sec,
                                    .keep_will = !d->is_will_discarded,
                                    .sent = d->sent_seq,
-                                   .reason = d->reason};
+                                   .reason = d->reason,
+                                   .is_settled = is_settled};
     if (command.keep_will) {
         command.will_delay_sec_min = d->alive_at != 0 ? d->will_delay_sec_min : 0;
         command.alive_hlc = alive_hlc_of(op->client, d);
@@ -102,10 +103,14 @@ void stores_detach(struct stores_client *c, const struct stores_session *s,
 {
     struct ending *e = ending_new(c, s, done, arg);
     e->is_detach = true;
-    put_command(&e->op, s, d);
+    e->op.patience = d->patience;
 
-    struct stores_live_session *live = stores_live_session_find(c, s->tenant, s->client);
-    if (live != NULL && live->incarnation == s->incarnation && live->attach_seq == s->attach_seq)
+    struct stores_live_session *live = stores_live_session_of(c, s);
+    bool is_settled = live != NULL && live->settled_hlc != 0 && live->unconfirmed_subs == 0 &&
+                      live->unconfirmed_receives == 0;
+    put_command(&e->op, s, d, is_settled);
+
+    if (live != NULL)
         stores_live_session_free(c, live);
     ending_send(e);
 }

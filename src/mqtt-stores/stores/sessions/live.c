@@ -30,6 +30,15 @@ struct stores_live_session *stores_live_session_find(struct stores_client *c, st
     return map_find(&c->live_sessions, live_session_hash(c, tenant, client), live_session_eq, &key);
 }
 
+struct stores_live_session *stores_live_session_of(struct stores_client *c,
+                                                   const struct stores_session *s)
+{
+    struct stores_live_session *live = stores_live_session_find(c, s->tenant, s->client);
+    bool is_same =
+        live != NULL && live->incarnation == s->incarnation && live->attach_seq == s->attach_seq;
+    return is_same ? live : NULL;
+}
+
 struct stores_live_session *stores_live_session_ensure(struct stores_client *c, struct str tenant,
                                                        struct str client)
 {

@@ -3,7 +3,10 @@
  * Each operation is one command to the range of the session, which checks incarnation and attach_seq. A
  * subscription needs two commands: first the inbox, then the route with a time of the inbox as its
  * incarnation. If the second one fails, the client gets an error. When it subscribes again, the
- * first command has no effect and the second one is repeated. */
+ * first command has no effect and the second one is repeated.
+ *
+ * A connection is *settled* if all its subscriptions, with their routes, and all its receives were confirmed. Its
+ * detach tells the inbox, and later connections rely on that. */
 #include "definition/queue.h"
 #include "inbox/named.h"
 #include "stores/core/inbox_reply_priv.h"
@@ -28,11 +31,12 @@ struct session_op {
         stores_purged_cb *purged_cb;
     };
     void *arg;
-    bool is_add;                /* for subscriptions: subscribe, not unsubscribe */
-    enum outcome inbox_outcome; /* for subscriptions: the outcome of the inbox */
-    struct dist_route route;    /* for subscriptions: its texts are views into text */
-    uint64_t attach_seq;        /* for subscriptions */
-    usec_t begun_at;            /* for subscriptions */
+    bool is_add;                      /* for subscriptions: subscribe, not unsubscribe */
+    enum outcome inbox_outcome;       /* for subscriptions: the outcome of the inbox */
+    struct dist_route route;          /* for subscriptions: its texts are views into text */
+    uint64_t incarnation, attach_seq; /* for subscriptions and receives */
+    uint64_t exchange;                /* for a receive: the predicted one, or 0 */
+    usec_t begun_at;                  /* for subscriptions */
     struct buf text;
     struct str tenant, client, filter; /* views into text */
 };
@@ -72,6 +76,22 @@ static struct inbox_ref ref_of(const struct stores_session *s)
     return (struct inbox_ref){s->tenant, s->client, s->incarnation, s->attach_seq};
 }
 
+static struct stores_live_session *live_of(const struct session_op *request)
+{
+    struct stores_session s = {request->tenant, request->client, request->incarnation,
+                               request->attach_seq};
+    return stores_live_session_of(request->op.client, &s);
+}
+
+/* Returns the connection that waits for the confirmation, or NULL. */
+static struct stores_live_session *live_bind(struct session_op *request,
+                                             const struct stores_session *s)
+{
+    request->incarnation = s->incarnation;
+    request->attach_seq = s->attach_seq;
+    return live_of(request);
+}
+
 static void finish_with_outcome(struct session_op *request, enum outcome outcome,
                                 const struct inbox_reply *reply)
 {
@@ -87,11 +107,15 @@ static void finish_with_outcome(struct session_op *request, enum outcome outcome
 
 static bool may_be_overtaken(const struct session_op *request)
 {
-    struct stores_client *c = request->op.client;
-    const struct stores_live_session *live =
-        stores_live_session_find(c, request->tenant, request->client);
-    return live == NULL || live->attach_seq != request->attach_seq ||
-           net_loop_input_now(c->net) > usec_add(request->begun_at, LATE_USEC);
+    return live_of(request) == NULL ||
+           net_loop_input_now(request->op.client->net) > usec_add(request->begun_at, LATE_USEC);
+}
+
+static void sub_confirm(const struct session_op *request)
+{
+    struct stores_live_session *live = live_of(request);
+    if (live != NULL)
+        live->unconfirmed_subs--;
 }
 
 /* Ends a subscribe or unsubscribe. The caller gets the outcome of the inbox, unless the route has
@@ -99,6 +123,8 @@ static bool may_be_overtaken(const struct session_op *request)
 static void route_done(void *arg, enum outcome outcome)
 {
     struct session_op *request = arg;
+    if (outcome == OUTCOME_OK)
+        sub_confirm(request);
     if (request->is_add && may_be_overtaken(request))
         stores_late_route_check(request->op.client, &request->route, request->filter);
     finish_with_outcome(request, outcome == OUTCOME_OK ? request->inbox_outcome : outcome, NULL);
@@ -157,6 +183,8 @@ static void finish_sub(struct session_op *request, enum outcome outcome,
         /* A repeated UNSUBSCRIBE may find no subscription although its route was not removed.
          * Remove the route in any case. */
         if (outcome != OUTCOME_E_NO_SUB || request->is_add || r->hlc == 0) {
+            if (outcome == OUTCOME_E_LIMIT)
+                sub_confirm(request);
             finish_with_outcome(request, outcome, r);
             return;
         }
@@ -181,7 +209,6 @@ static struct session_op *sub_op_new(struct stores_client *c, const struct store
     buf_put_str(&request->text, f->filter);
     buf_put_str(&request->text, f->group);
     buf_put_str(&request->text, f->text);
-    request->attach_seq = s->attach_seq;
     request->begun_at = net_loop_now(c->net);
     const uint8_t *client = request->text.p + s->tenant.n, *filter = client + s->client.n;
     request->tenant = str_view(request->text.p, s->tenant.n);
@@ -198,6 +225,10 @@ static struct session_op *sub_op_new(struct stores_client *c, const struct store
         .options = sub->options,
         .sub_id = sub->sub_id,
     };
+
+    struct stores_live_session *live = live_bind(request, s);
+    if (live != NULL)
+        live->unconfirmed_subs++;
     return request;
 }
 
@@ -231,6 +262,25 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
     stores_op_send(&request->op);
 }
 
+/* A route from before settled_hlc proves nothing. A sick node may still be about to deliver the removal for an
+ * UNSUBSCRIBE, while a later SUBSCRIBE has reached only the inbox. */
+bool stores_sub_is_unchanged(struct stores_client *c, const struct stores_session *s,
+                             const struct stores_sub *sub)
+{
+    const struct stores_live_session *live = stores_live_session_of(c, s);
+    if (live == NULL || live->settled_hlc == 0 || live->unconfirmed_subs > 0 ||
+        sub->filter.kind != CODEC_TOPIC_NORMAL || sub->filter.is_queue ||
+        stores_index_state_get(c) != STORES_INDEX_CURRENT)
+        return false;
+
+    const struct dist_index *index = c->stores->index;
+    const struct dist_filter *f = dist_index_find(index, s->tenant, sub->filter.filter);
+    struct dist_route route = {.kind = DIST_KIND_INBOX, .client = s->client};
+    const struct dist_receiver *r = f != NULL ? dist_filter_receiver_find(index, f, &route) : NULL;
+    return r != NULL && r->session == s->incarnation && r->incarnation > live->settled_hlc &&
+           r->options == sub->options && r->sub_id == sub->sub_id;
+}
+
 void stores_replay_save(struct stores_client *c, const struct stores_session *s,
                         const struct stores_replay *replay, stores_done *done, void *arg)
 {
@@ -238,6 +288,7 @@ void stores_replay_save(struct stores_client *c, const struct stores_session *s,
     struct inbox_ref ref = ref_of(s);
     request->done = done;
     request->arg = arg;
+    request->op.patience = replay->patience;
     inbox_command_replay(&request->op.bytes, &ref, replay->filter, replay->position);
     stores_op_send(&request->op);
 }
@@ -291,6 +342,15 @@ void stores_hurry(struct stores_client *c, const struct stores_session *s)
 static void finish_receive(struct session_op *request, enum outcome outcome,
                            const struct inbox_reply *r)
 {
+    if (outcome == OUTCOME_OK && request->exchange != 0 && request->exchange != r->exchange)
+        outcome = OUTCOME_E_UNKNOWN; /* the block of that number then comes into doubt */
+
+    struct stores_live_session *live = live_of(request);
+    if (live != NULL && outcome == OUTCOME_OK) {
+        live->unconfirmed_receives--;
+        live->next_exchange = r->next_exchange;
+    }
+
     struct stores_exchange e = {.outcome = outcome,
                                 .exchange = r->exchange,
                                 .floor = r->floor,
@@ -301,6 +361,24 @@ static void finish_receive(struct session_op *request, enum outcome outcome,
     void *arg = request->arg;
     session_op_free(request);
     cb(arg, &e);
+}
+
+bool stores_qos2_predict(struct stores_client *c, const struct stores_session *s,
+                         const struct stores_packet *packet, struct stores_exchange *out)
+{
+    const struct stores_live_session *live = stores_live_session_of(c, s);
+    if (live == NULL || live->unconfirmed_receives > 0)
+        return false;
+
+    struct inbox_packet stored = {.id = packet->id, .content = packet->content};
+    uint64_t exchange = inbox_exchange_predict(live->next_exchange, &stored, stores_time(c));
+    if (exchange == 0)
+        return false;
+
+    /* After a failure, another message may get a lower number of the same block. */
+    out->floor = live->next_exchange;
+    out->exchange = exchange;
+    return true;
 }
 
 /* Stores the packet identifier of an inbound QoS 2 PUBLISH until its PUBREL. */
@@ -315,11 +393,21 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
     request->arg = arg;
     request->op.patience = packet->patience;
 
-    struct inbox_packet stored = {.id = packet->id};
+    request->exchange = packet->exchange;
+
+    struct inbox_packet stored = {.id = packet->id, .exchange = packet->exchange};
     if (stores_can(c, FORMAT_CAN_ORDER_BY_NUMBERS)) {
         stored.claim = packet->writer.claim;
         stored.counter = packet->writer.counter;
         stored.content = packet->content;
+    }
+
+    struct stores_live_session *live = live_bind(request, s);
+    if (live != NULL)
+        live->unconfirmed_receives++;
+    if (stores_can(c, FORMAT_CAN_SETTLED_SESSIONS)) {
+        stored.may_predict = true;
+        stored.is_dup = packet->is_dup;
     }
     inbox_command_receive(&request->op.bytes, &ref, &stored);
     stores_op_send(&request->op);

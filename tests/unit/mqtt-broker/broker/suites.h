@@ -8,6 +8,7 @@
 void suites_skip_time(usec_t time);
 
 Suite *suite_arrivals(void);
+Suite *suite_demand(void);
 Suite *suite_forward(void);
 Suite *suite_loss(void);
 Suite *suite_local_subs(void);

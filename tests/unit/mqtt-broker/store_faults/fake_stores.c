@@ -456,6 +456,34 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
     call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
+/* These four need format 7, which these stores do not have. */
+void stores_local_route_add(struct stores_client *c, const struct stores_route *r,
+                            stores_done *done, void *arg)
+{
+    (void)c, (void)r, (void)done, (void)arg;
+    abort();
+}
+
+void stores_local_route_del(struct stores_client *c, const struct stores_route *r)
+{
+    (void)c, (void)r;
+    abort();
+}
+
+bool stores_sub_is_unchanged(struct stores_client *c, const struct stores_session *s,
+                             const struct stores_sub *sub)
+{
+    (void)c, (void)s, (void)sub;
+    return false;
+}
+
+bool stores_qos2_predict(struct stores_client *c, const struct stores_session *s,
+                         const struct stores_packet *packet, struct stores_exchange *out)
+{
+    (void)c, (void)s, (void)packet, (void)out;
+    return false;
+}
+
 void stores_attach(struct stores_client *c, const struct stores_attach *a, stores_attached_cb *cb,
                    void *arg)
 {

@@ -15,6 +15,7 @@ Suite *inbox_group_suite(void);
 Suite *inbox_named_suite(void);
 Suite *inbox_expiry_suite(void);
 Suite *inbox_broadcast_suite(void);
+Suite *inbox_settled_suite(void);
 Suite *model_suite(void);
 
 /* A replica, its clock, and the last reply with its references. */

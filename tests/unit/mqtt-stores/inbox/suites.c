@@ -26,6 +26,8 @@ Suite *unit_suites(int i)
         return inbox_broadcast_suite();
     case 10:
         return inbox_old_commands_suite();
+    case 11:
+        return inbox_settled_suite();
     default:
         return NULL;
     }
