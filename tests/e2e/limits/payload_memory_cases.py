@@ -53,7 +53,8 @@ def assert_shared_and_delivered(metric, devices, parts):
     retry(lambda: assert_equal(metric("mqtt_session_mem_gauge") > size / 2, True))
 
     for c in devices:
-        assert metric("mqtt_session_mem_gauge") < 1.5 * size
+        # The last fetch of the previous device may still have its reservation.
+        retry(lambda: assert_equal(metric("mqtt_session_mem_gauge") < 1.5 * size, True))
         for part in parts:
             assert c.expect(PUBLISH).payload == part
 

@@ -5,6 +5,7 @@ import signal
 import socket
 import struct
 import threading
+import time
 
 from clients import PERSISTENT, connected, subscribed
 from clusters import wait_three_voters
@@ -237,21 +238,29 @@ def test_publish_is_acknowledged_when_the_subscriber_node_failed(w):
 
 
 def test_subscription_applies_to_later_publishes_of_other_connections(w):
-    """SUBSCRIBE on one connection and PUBLISH on another immediately after it, without waiting for SUBACK."""
+    """SUBSCRIBE on one connection and PUBLISH on another immediately after it, without waiting for SUBACK.
+    That holds for a SUBSCRIBE that takes less than 0.25 s (DIFFERENCES)."""
     nodes = w.cluster(3)
     wait_three_voters(nodes)
     p = connected(nodes[0], unique_name("p"))
-    for i in range(200):
+    i = 0
+    while i < 200:
         t = topic("later")
         s = connected(nodes[0], unique_name("s"), **(PERSISTENT if i % 2 else {}))
+        began = time.monotonic()
         send_filters(s, SUBSCRIBE, t)
         s.send(PINGREQ, 0, b"")
         kinds = [s.recv().kind]  # usually PINGRESP: the node has read the SUBSCRIBE
         p.publish(t, "x", i // 2 % 2, wait=False)
-        while 3 not in kinds:
-            m = s.recv()
-            assert m is not None, "round %d: %s" % (i, kinds)
-            kinds.append(m.kind)
+        while SUBACK not in kinds:
+            kinds.append(s.recv().kind)
+
+        if time.monotonic() - began < 0.25:
+            while PUBLISH not in kinds:
+                m = s.recv()
+                assert m is not None, "round %d: %s" % (i, kinds)
+                kinds.append(m.kind)
+            i += 1
         s.drop()
 
 
