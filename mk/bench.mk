@@ -1,6 +1,9 @@
 # Benchmarks: the programs of tests/bench, and the scripts of scripts/bench.
 $(B)/bench/login: $(B)/t/unit/mqtt-broker/auth/token.o
 $(B)/bench/devices: $(B)/t/bench/tls_client.o
+$(B)/bench/shapes: $(B)/t/bench/shapes/client.o
+$(B)/bench/disk.so: tests/bench/shapes/disk.c
+	@mkdir -p $(@D) && $(CC) -std=c2x -D_GNU_SOURCE -O2 -Wall -Wextra -shared -fPIC -o $@ $<
 $(B)/bench/%: $(B)/t/bench/%.o $(SUPPORT) $(LIBS)
 	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
 
@@ -54,6 +57,10 @@ bench-mapping: $(B)/bench/mapping ## processor time for five fields of a payload
 	@$<
 bench-targets: all ## the times that cases of tests/e2e and tests/console measure, beside their targets
 	@tests/e2e/run -v -j 1 --only targets && tests/console/run -v --only targets test_
+bench-shapes: all $(B)/bench/shapes $(B)/bench/disk.so ## dashboards, requests, sleepy devices, large payloads and rules, beside mosquitto and earlier releases
+	@scripts/bench/shapes
+bench-instructions: all ## instructions for a message on the main paths, beside the last release (valgrind)
+	@scripts/bench/instructions
 bench-peers: all ## bilrostd beside the distribution's mosquitto, in one run
 	@scripts/bench/peers
 bench-cost: all ## processor time and written bytes from idle to 30000 messages/s; a fleet, a group, subscriptions and a will beside mosquitto

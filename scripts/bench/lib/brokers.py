@@ -58,6 +58,9 @@ class Broker:
     def nodes(self) -> list["Broker"]:
         return [self, *(dataclasses.replace(self, pid=int(pid)) for pid in re.findall(r"--pid (\d+)", self.other_nodes))]
 
+    def addresses(self) -> list[str]:
+        return ["127.0.0.1:%d" % self.port, *re.findall(r"--host (\S+)", self.other_nodes)]
+
     def memory(self, key: str) -> int:
         with open("/proc/%d/status" % self.pid) as f:
             return 1024 * next(int(line.split()[1]) for line in f if line.startswith(key))
@@ -116,8 +119,11 @@ def bilrostd_command(program: str, where: str, port: int, tls_port: int, tls_key
 
 
 @contextlib.contextmanager
-def new_broker(program: str, tls_keys: str = "") -> Iterator[Broker]:
-    """`program` is MOSQUITTO, or a bilrostd, which gets a data directory and the default settings."""
+def new_broker(program: str, tls_keys: str = "", environment: dict[str, str] | None = None,
+               wrapper: list[str] | None = None) -> Iterator[Broker]:
+    """`program` is MOSQUITTO, or a bilrostd, which gets a data directory and the default settings.
+    As for a cluster, EXTRA_CONF of the environment is added to these."""
+    environment = os.environ | (environment or {})
     with socket.create_server(("127.0.0.1", 0)) as plain, socket.create_server(("127.0.0.1", 0)) as tls:
         port, tls_port = plain.getsockname()[1], tls.getsockname()[1]
     with tempfile.TemporaryDirectory(prefix="bilrost-bench-") as where, contextlib.ExitStack() as cleanup:
@@ -125,7 +131,11 @@ def new_broker(program: str, tls_keys: str = "") -> Iterator[Broker]:
         # Without this setting, mosquitto waits 40 ms for a TCP acknowledgement in each window of publishes.
         mosquitto = ["scripts/bench/mosquitto", where, str(port), "set_tcp_nodelay true"]
         command = bilrostd_command(program, where, port, tls_port, tls_keys) if is_ours else mosquitto
-        process = cleanup.enter_context(subprocess.Popen(command, stderr=None if is_ours else subprocess.DEVNULL))
+        if is_ours:
+            with open(where + "/conf", "a") as f:
+                f.write(environment.get("EXTRA_CONF", ""))
+        process = cleanup.enter_context(subprocess.Popen((wrapper or []) + command, env=environment,
+                                                         stderr=None if is_ours else subprocess.DEVNULL))
         cleanup.callback(process.kill)
         broker = Broker(port, tls_port, process.pid, cleanup)
         wait_until(lambda: accepts_clients(broker), program)
