@@ -1,6 +1,7 @@
 """A small MQTT client for tests. It sends exactly what the test says, also invalid packets.
 SPDX-License-Identifier: Apache-2.0"""
 import socket
+import ssl
 import struct
 import time
 
@@ -137,6 +138,15 @@ class Closed(Exception):
     pass
 
 
+def forget_tls_errors():
+    """Python 3.13 to 3.15 keep the error of a broken TLS connection, and raise it again for the next one of the thread
+    (CPython issue 148594). A refused list of ciphers clears the errors."""
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).set_ciphers("none")
+    except ssl.SSLError:
+        pass
+
+
 class Client:
     """One connection. Every receive has a deadline, and nothing sleeps."""
 
@@ -147,7 +157,11 @@ class Client:
         self.s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def raw(self, b):
-        self.s.sendall(b)
+        try:
+            self.s.sendall(b)
+        except ConnectionError:
+            forget_tls_errors()
+            raise
 
     def send(self, kind, flags, body):
         self.raw(bytes([kind << 4 | flags]) + varint(len(body)) + body)
@@ -173,6 +187,7 @@ class Client:
             except socket.timeout:
                 return None
             except ConnectionError:
+                forget_tls_errors()
                 raise Closed
             finally:
                 self.s.settimeout(DEADLINE)  # a short timeout must not apply to the next send
