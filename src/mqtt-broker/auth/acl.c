@@ -218,13 +218,13 @@ static void index_list(struct auth_acl *acl, size_t first, size_t end)
 /* Call it when the rules have their final order. */
 static void index_build(struct auth_acl *acl)
 {
-    for (size_t first = 0, end = 1; end <= acl->first_pattern; end++) {
-        if (end < acl->first_pattern && str_eq(acl->rule[end].user, acl->rule[first].user))
+    index_list(acl, acl->first_pattern, acl->count);
+    for (size_t end = acl->first_pattern, first = end; first-- > 0;) {
+        if (first > 0 && str_eq(acl->rule[first - 1].user, acl->rule[first].user))
             continue;
         index_list(acl, first, end);
-        first = end;
+        end = first;
     }
-    index_list(acl, acl->first_pattern, acl->count);
 }
 
 int auth_acl_parse(struct str text, struct auth_acl **out_acl, size_t *out_line,
@@ -533,6 +533,7 @@ struct decision {
     const struct auth_acl_query *query;
     unsigned qos;
     uint64_t first_bytes; /* of the topic */
+    uint32_t list_first, list_end;
 };
 
 static bool decides(struct decision *d, const struct rule *r)
@@ -545,7 +546,8 @@ static bool decides(struct decision *d, const struct rule *r)
 static bool indexed_rule_decides(void *arg, uint32_t number)
 {
     struct decision *d = arg;
-    return decides(d, &d->iter.acl->rule[number]);
+    bool is_in_list = number >= d->list_first && number < d->list_end; /* hashes collide */
+    return is_in_list && decides(d, &d->iter.acl->rule[number]);
 }
 
 static bool is_one_level(struct str name)
@@ -572,8 +574,10 @@ static const struct rule *deciding_rule(struct decision *d)
             continue;
         }
 
-        uint32_t number = auth_acl_index_find(acl->index, (uint32_t)(r - acl->rule),
-                                              d->query->topic, indexed_rule_decides, d);
+        d->list_first = (uint32_t)(r - acl->rule);
+        d->list_end = r->indexed_end;
+        uint32_t number = auth_acl_index_find(acl->index, d->list_first, d->query->topic,
+                                              indexed_rule_decides, d);
         if (number != AUTH_ACL_INDEX_NONE)
             return &acl->rule[number];
         d->iter.next = r->indexed_end;
@@ -584,7 +588,10 @@ static const struct rule *deciding_rule(struct decision *d)
 static enum auth_acl_verdict decide_for_qos(const struct auth_acl *acl,
                                             const struct auth_acl_query *q, unsigned qos)
 {
-    struct decision d = {rule_iter_begin(acl, q), q, qos, first_bytes(q->topic)};
+    struct decision d = {.iter = rule_iter_begin(acl, q),
+                         .query = q,
+                         .qos = qos,
+                         .first_bytes = first_bytes(q->topic)};
     const struct rule *r = deciding_rule(&d);
     buf_deinit(&d.iter.scratch);
     if (!r)
