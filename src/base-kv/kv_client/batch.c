@@ -93,6 +93,7 @@ static size_t command_put(struct kv_client_batch *b, const struct kv_client_prop
         return b->data.n - p->command.n;
     }
 
+    must(shared_buf_has(p->buffer, p->command));
     range_command_add_begin(&b->data, p->command.n);
     b->tail_buffer = shared_buf_ref(p->buffer);
     b->sent.data_tail = p->command;

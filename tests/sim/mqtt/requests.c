@@ -103,6 +103,7 @@ static void on_first_reply(void *arg, const struct kv_reply *reply)
 static void propose_twice(struct repetition init)
 {
     struct kv_proposal *p = &init.proposal;
+    p->buffer = NULL; /* the copy of the command is not in it */
     struct repetition *r = STR_PACK(&init, &p->key, &p->command, &p->last);
     list_push_back(&repetitions, &r->link);
     __real_kv_client_propose_repeatable(r->client, &r->proposal, on_first_reply, r);
