@@ -339,8 +339,8 @@ static uint64_t ring_push(struct session_in *in, uint16_t packet_id, uint8_t qos
  * repetition. */
 static uint32_t content_hash_of(const struct codec_mqtt_publish *p)
 {
-    uint64_t of_payload =
-        hash_str(p->payload, 0); /* any other seed doubles the time for 256 bytes */
+    /* Any other seed doubles the time for 256 bytes. */
+    uint64_t of_payload = hash_str(p->payload, 0);
     return (uint32_t)hash_str(p->topic, of_payload) | 1u;
 }
 
@@ -543,7 +543,6 @@ static void route_publish(struct session *s, const struct codec_mqtt_publish *p,
     struct session_effect *fx = session_effect_put(out, SESSION_FX_PUBLISH);
     struct session_publish *pub = &fx->publish;
     pub->content = p->qos == 2 ? content_hash_of(p) : 0;
-    pub->is_alone = p->qos == 2 && (s->in == NULL || s->in->qos2_count == 0);
     pub->token = p->qos > 0 ? track_publish(s, p, pub->content) : 0;
     pub->packet_id = p->packet_id;
     pub->is_dup = p->is_dup;

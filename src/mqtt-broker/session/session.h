@@ -92,7 +92,6 @@ struct session_publish {
     /* QoS 2 of a persistent session: first store packet_id in the inbox, which returns
      * msg.exchange, and then route. Receivers recognise a repeated message by its exchange. */
     bool is_stored;
-    bool is_alone; /* with is_stored: the session has no other exchange, and has not had this one */
 };
 
 /* One filter of SUBSCRIBE or UNSUBSCRIBE. */

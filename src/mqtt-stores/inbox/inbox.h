@@ -223,7 +223,7 @@ struct inbox_detach {
     struct str reason; /* for inbox_attach.presence */
     uint32_t will_delay_sec_min;
     uint64_t alive_hlc; /* as in struct inbox_effect */
-    /* Each change of a route and each receive of this connection has been confirmed. */
+    /* Each change of a route by this connection has been confirmed. */
     bool is_settled;
 };
 void inbox_command_detach(struct buf *out, const struct inbox_detach *d);
@@ -358,16 +358,7 @@ struct inbox_packet {
     /* A hash of topic and payload. With another one, a known identifier begins a new exchange.
      * Not 0 needs format 7. */
     uint32_t content;
-    /* The other fields need format 7 too. */
-    bool may_predict; /* from now on, replies have next_exchange */
-    bool is_dup;
-    uint64_t
-        exchange; /* not 0: the message is being routed with this result of inbox_exchange_predict */
 };
-/* The exchange that a receive will give this message. next_exchange: of the last reply. The session must have no
- * exchange without PUBREL. Returns 0 if the numbers are too scarce at this time. */
-uint64_t inbox_exchange_predict(uint64_t next_exchange, const struct inbox_packet *packet,
-                                uint64_t hlc);
 void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
                            const struct inbox_packet *packet);
 /* Marks exchanges as routed; needs format 7. inbox_exchanges_add builds their list. */
@@ -418,7 +409,6 @@ struct inbox_reply {
     uint64_t exchange;       /* receive */
     bool is_routed;          /* receive: an earlier connection has routed the message */
     uint64_t claim, counter; /* receive, if is_present: those of the first command */
-    uint64_t next_exchange;  /* attach, receive: for inbox_exchange_predict; 0: do not predict */
     /* attach: all connections since this time have ended with inbox_detach.is_settled; 0: unknown */
     uint64_t settled_hlc;
     uint64_t dropped;    /* purge */

@@ -37,7 +37,6 @@ static void load_meta(struct inbox_machine *m, struct inbox_session *s, struct s
     s->sent = f.sent;
     s->token = f.token;
     s->settled_hlc = f.settled_hlc;
-    s->may_predict = (f.flags & INBOX_FLAG_PREDICTS) != 0;
     if (s->owner_entry == NULL && inbox_owner_decode(&f.owner, &owner) &&
         !uuid_is_zero(&owner.node))
         inbox_session_set_owner(m, s, &owner);

@@ -149,8 +149,9 @@ static void session_write(struct mender *x, struct inbox_session *s,
     inbox_holds_write(st, s);
     if (inbox_session_group(s) == NULL) { /* receivers would take old numbers for duplicates */
         struct buf *v = inbox_row_begin(st);
-        inbox_put_u64(v, INBOX_TAG(inbound_row, exchange),
-                      usec_max(known->exchange_next, inbox_exchange_above_all(x->host->hlc)));
+        inbox_put_u64(
+            v, INBOX_TAG(inbound_row, exchange),
+            usec_max(known->exchange_next, hlc_ms(x->host->hlc) * INBOX_EXCHANGES_PER_MS));
         range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_EXCHANGE), buf_str(v));
         return;
     }

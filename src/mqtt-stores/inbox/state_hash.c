@@ -82,8 +82,8 @@ static uint64_t hash_session(const struct inbox_session *s)
         hash_mix(&h, v[i]);
     if (s->is_bound) /* other sessions have the same hash as in earlier releases */
         hash_mix(&h, INBOX_FLAG_BOUND);
-    if (s->settled_hlc != 0 || s->may_predict)
-        hash_mix(&h, 2 * s->settled_hlc + s->may_predict);
+    if (s->settled_hlc != 0)
+        hash_mix(&h, s->settled_hlc);
     if (s->is_caught_up)
         hash_mix(&h, INBOX_FLAG_CAUGHT_UP);
     if (s->owner_entry != NULL) {

@@ -520,13 +520,7 @@ struct stores_packet {
     uint32_t content;            /* as in struct inbox_packet */
     struct stores_writer writer; /* of a retained message */
     usec_t patience;             /* kv_proposal.patience */
-    bool is_dup;
-    uint64_t exchange; /* from stores_qos2_predict, or 0 */
 };
-/* Sets the exchange and the floor that stores_qos2_receive will return, so that the message can be routed
- * meanwhile. The session must have no other exchange. False: they are not known. */
-must_use bool stores_qos2_predict(struct stores_client *c, const struct stores_session *s,
-                                  const struct stores_packet *packet, struct stores_exchange *out);
 typedef void stores_exchange_cb(void *arg, const struct stores_exchange *x);
 void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,
                          const struct stores_packet *packet, uint64_t cancel_group,

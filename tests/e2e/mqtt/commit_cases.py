@@ -103,18 +103,22 @@ def test_repeated_subscription_writes_nothing_and_still_gets_its_retained_messag
         device.disconnect(wait=True)
 
 
-def test_lone_message_of_qos2_is_routed_while_its_packet_identifier_is_stored(w):
+def test_message_of_qos2_waits_for_its_packet_identifier(w):
+    """Paho for Go repeats messages in the order of a hash table. A node that routed a message before the inbox of its
+    publisher has the packet identifier could not recognise it after a crash."""
     nodes = three_nodes(w)
     meter, display = connected(nodes[0], "meter", **PERSISTENT), subscribed(nodes[0], "reading", 0)
     meter.publish("reading", "first", 2)
     assert display.message() == ("reading", "first")
 
+    before = commands(nodes[:1])
     for n in nodes:
         delay_disk(n, "sync", HANGS)
     meter.publish("reading", "second", 2, wait=False)
-    assert display.message() == ("reading", "second")
-    meter.nothing()
+    until(lambda: commands(nodes[:1]) > before)
+    display.nothing()
 
     for n in nodes:
         delay_disk(n, "sync", 0)
     assert meter.expect(PUBREC).reason == 0
+    assert display.message() == ("reading", "second")

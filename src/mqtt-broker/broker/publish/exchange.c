@@ -4,9 +4,6 @@
  * misses its PUBREC repeats the PUBLISH, perhaps days later. If the inbox knows that the message was routed,
  * the repetition only gets its PUBREC. Otherwise it is routed, and each receiver recognises the number.
  *
- * A client that waits for each PUBCOMP would thus wait for three syncs. But the number of a lone exchange can be
- * predicted (inbox/sessions/predict.c), so its message is routed while the inbox stores the packet identifier.
- *
  * The PUBREL usually follows within a round trip. So the inbox learns of the routing only if it is late,
  * or if the connection ends before it.
  *
@@ -162,18 +159,6 @@ void broker_exchange_deinit(struct broker_loop *l)
 
 /* ---- the packet identifier ---- */
 
-static void set_exchange(struct broker_waiting *w)
-{
-    w->msg->exchange = w->exchange.exchange; /* nothing else refers to this copy yet */
-    w->msg->incarnation = broker_inbox_of(w->conn).incarnation;
-}
-
-/* The session was given up during an absence. The client repeats the message elsewhere. */
-static bool has_lost_session(enum outcome outcome)
-{
-    return outcome == OUTCOME_E_CONFLICT || outcome == OUTCOME_E_NO_SESSION;
-}
-
 static void on_received(void *arg, const struct stores_exchange *exchange)
 {
     struct broker_waiting *w = arg;
@@ -182,9 +167,11 @@ static void on_received(void *arg, const struct stores_exchange *exchange)
     if (unlikely(exchange->assigned.n > 0))
         w->assigned = str_dup(exchange->assigned);
 
-    if (outcome == OUTCOME_OK) {
-        set_exchange(w);
-    } else if (has_lost_session(outcome)) {
+    if (outcome == OUTCOME_OK) { /* nothing else refers to this copy yet */
+        w->msg->exchange = exchange->exchange;
+        w->msg->incarnation = broker_inbox_of(w->conn).incarnation;
+    } else if (outcome == OUTCOME_E_CONFLICT || outcome == OUTCOME_E_NO_SESSION) {
+        /* The session was given up during an absence. The client repeats the message elsewhere. */
         broker_queue_refuse(w, BROKER_E_UNAVAILABLE);
         if (w->conn->is_open)
             broker_conn_kick_for_store(w->conn);
@@ -196,47 +183,17 @@ static void on_received(void *arg, const struct stores_exchange *exchange)
     broker_queue_meet(w, BROKER_NEED_EXCHANGE);
 }
 
-/* Receivers may have the message already, so a failure must make the client repeat it. */
-static void on_prediction_stored(void *arg, const struct stores_exchange *exchange)
+void broker_exchange_begin(struct broker_waiting *w, uint16_t packet_id)
 {
-    struct broker_waiting *w = arg;
-    w->exchange.outcome = exchange->outcome;
-    if (exchange->outcome == OUTCOME_OK) {
-        broker_delivery_end(w, BROKER_OK);
-        return;
-    }
-
-    w->may_be_delivered = true;
-    if (w->publisher != NULL)
-        broker_queue_refuse(w, BROKER_E_UNAVAILABLE);
-    if (has_lost_session(exchange->outcome) && w->conn->is_open)
-        broker_conn_kick_for_store(w->conn);
-    broker_delivery_end(w, BROKER_E_UNAVAILABLE);
-}
-
-void broker_exchange_begin(struct broker_waiting *w, const struct session_publish *in)
-{
-    struct stores_client *stores = w->loop->stores;
     struct stores_session s = broker_inbox_of(w->conn);
-    struct stores_packet packet = {.id = in->packet_id,
-                                   .content = w->content,
-                                   .is_dup = w->is_dup,
-                                   .patience = broker_admission_commit_patience(w)};
-    w->packet_id = in->packet_id;
-
-    /* The repetition of a retained message needs the place that the inbox keeps for it. */
-    if (w->is_retain) {
+    struct stores_packet packet = {
+        .id = packet_id, .content = w->content, .patience = broker_admission_commit_patience(w)};
+    if (w->is_retain)
         packet.writer = broker_retain_writer_of(w);
-    } else if (in->is_alone && stores_qos2_predict(stores, &s, &packet, &w->exchange)) {
-        packet.exchange = w->exchange.exchange;
-        set_exchange(w);
-        w->deliveries_left++;
-        stores_qos2_receive(stores, &s, &packet, w->conn->conn_id, on_prediction_stored, w);
-        return;
-    }
 
+    w->packet_id = packet_id;
     w->needs |= BROKER_NEED_EXCHANGE;
-    stores_qos2_receive(stores, &s, &packet, w->conn->conn_id, on_received, w);
+    stores_qos2_receive(w->loop->stores, &s, &packet, w->conn->conn_id, on_received, w);
 }
 
 struct refusal {

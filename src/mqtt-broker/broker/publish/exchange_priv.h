@@ -5,9 +5,8 @@
 
 #include "broker/publish/publishing_priv.h"
 
-/* Stores the packet identifier of a queued message. The routing waits for that with BROKER_NEED_EXCHANGE, or
- * only the acknowledgement does. */
-void broker_exchange_begin(struct broker_waiting *w, const struct session_publish *in);
+/* Stores the packet identifier of a queued message. Adds BROKER_NEED_EXCHANGE. */
+void broker_exchange_begin(struct broker_waiting *w, uint16_t packet_id);
 
 /* The publish has ended. Calls `acknowledge`, now or when its PUBREC may be sent. */
 void broker_exchange_end(struct broker_waiting *w, void (*acknowledge)(struct broker_waiting *w));

@@ -47,14 +47,14 @@ static inline const struct broker_targets *match_now(const struct broker_publish
     return p->msg->qos == 0 || broker_match_is_possible(l, p->conn) ? targets : NULL;
 }
 
-/* stored: not NULL if the inbox of the publisher must store its packet identifier. */
-static void route_or_queue(struct broker_publishing *p, const struct session_publish *stored)
+/* packet_id: not 0 if the inbox of the publisher must store it. */
+static void route_or_queue(struct broker_publishing *p, uint16_t packet_id)
 {
     /* Nobody could repeat a will that a full queue refuses, and its client waits for it. */
     bool may_ask = p->conn || (p->done && !p->done->is_needed);
     bool may_lack_room = may_ask && broker_room_may_be_short(p);
     bool is_large = may_ask && broker_ahead_is_large(p->msg);
-    bool needs_answer = stored != NULL || p->msg->is_retain || may_lack_room ||
+    bool needs_answer = packet_id != 0 || p->msg->is_retain || may_lack_room ||
                         (is_large && broker_ahead_is_needed(p));
     const struct broker_targets *targets = unlikely(needs_answer) ? NULL : match_now(p);
     if (likely(targets != NULL)) {
@@ -67,8 +67,8 @@ static void route_or_queue(struct broker_publishing *p, const struct session_pub
         broker_room_ask(w);
     if (is_large)
         broker_ahead_send(w);
-    if (stored != NULL)
-        broker_exchange_begin(w, stored);
+    if (packet_id != 0)
+        broker_exchange_begin(w, packet_id);
 
     /* Such a wait can be long, and the gate would hold all publishers meanwhile. */
     if (!p->conn && w->ahead)
@@ -162,7 +162,7 @@ static int admit_and_route(struct broker_conn *c, const struct session_publish *
                                   .content = in->content,
                                   .is_dup = in->is_dup,
                                   .may_be_delivered = in->is_dup};
-    route_or_queue(&p, in->is_stored ? in : NULL);
+    route_or_queue(&p, in->is_stored ? in->packet_id : 0);
     return first_call_end(&p, out_reason);
 }
 
@@ -196,7 +196,7 @@ void broker_publish_admitted(struct broker_loop *l, struct broker_tenant *tenant
     struct broker_publishing p = {
         .loop = l, .tenant = tenant, .msg = &msg, .done = done, .flows = flows};
     uint8_t reason;
-    route_or_queue(&p, /*stored=*/NULL);
+    route_or_queue(&p, /*packet_id=*/0);
     if (first_call_end(&p, &reason) == 0 && done && done->fn)
         done->fn(done->arg, reason);
 }

@@ -69,7 +69,6 @@ struct inbox_session {
     bool qos0_drop_oldest;
     bool is_bound;         /* to its user */
     bool is_caught_up;     /* all that the QoS 0 queue has was pushed to the present owner */
-    bool may_predict;      /* its owners may predict exchanges (sessions/predict.c) */
     uint8_t overdrawn_kib; /* not replicated: see inbox_queue_set_overdrawn */
     char client[];         /* then the user name */
 };

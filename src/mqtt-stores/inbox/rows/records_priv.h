@@ -39,8 +39,6 @@ enum inbox_flag {
     INBOX_FLAG_CAUGHT_UP = 1 << 26,
     INBOX_FLAG_SKIPS_QOS0 = 1 << 27,
     INBOX_FLAG_SETTLED = 1 << 28,
-    INBOX_FLAG_PREDICTS = 1 << 29,
-    INBOX_FLAG_DUP = 1 << 30,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */

@@ -140,7 +140,6 @@ void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session 
     inbox_put_u64(v, INBOX_TAG(meta_row, flags),
                   (s->qos0_drop_oldest ? INBOX_FLAG_DROP_OLDEST : 0u) |
                       (s->is_caught_up ? INBOX_FLAG_CAUGHT_UP : 0u) |
-                      (s->may_predict ? INBOX_FLAG_PREDICTS : 0u) |
                       (s->is_bound ? INBOX_FLAG_BOUND : 0u));
     inbox_put_u64(v, INBOX_TAG(meta_row, created_hlc), s->created_hlc);
     inbox_put_u64(v, INBOX_TAG(meta_row, detached_hlc), s->detached_hlc);

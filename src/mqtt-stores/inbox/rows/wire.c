@@ -332,10 +332,6 @@ void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
     inbox_put_u64(out, INBOX_TAG(packet_command, claim), packet->claim);
     inbox_put_u64(out, INBOX_TAG(packet_command, counter), packet->counter);
     inbox_put_u64(out, INBOX_TAG(packet_command, content), packet->content);
-    inbox_put_u64(out, INBOX_TAG(packet_command, exchange), packet->exchange);
-    inbox_put_u64(out, INBOX_TAG(packet_command, flags),
-                  (packet->may_predict ? INBOX_FLAG_PREDICTS : 0u) |
-                      (packet->is_dup ? INBOX_FLAG_DUP : 0u));
 }
 
 void inbox_exchanges_add(struct buf *list, uint16_t packet_id, uint64_t exchange)
@@ -431,7 +427,6 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->qos0_next = f.qos0_next;
     out->sent = f.sent;
     out->exchange = f.exchange;
-    out->next_exchange = f.next_exchange;
     out->settled_hlc = f.settled_hlc;
     out->dropped = f.dropped;
     out->floor = f.floor;

@@ -99,7 +99,6 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     inbox_put_u64(reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
     inbox_put_u64(reply, INBOX_TAG(reply_record, sub_count), s->sub_count);
     inbox_put_u64(reply, INBOX_TAG(reply_record, settled_hlc), s->settled_hlc);
-    inbox_put_u64(reply, INBOX_TAG(reply_record, next_exchange), inbox_predict_next(s));
     inbox_put_owner(reply, old);
     inbox_replay_reply_put(reply, s);
     size_t opened = codec_record_open(reply, INBOX_TAG(reply_record, groups));
@@ -129,7 +128,7 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     }
     codec_record_close(reply, opened);
     opened = codec_record_open(reply, INBOX_TAG(reply_record, received));
-    for (size_t i = inbox_predict_doubt(s) != NULL; i < s->live->inbound_count; i++)
+    for (size_t i = 0; i < s->live->inbound_count; i++)
         inbox_exchanges_add(reply, s->live->inbound[i].packet_id, s->live->inbound[i].exchange);
     codec_record_close(reply, opened);
 }
@@ -159,16 +158,13 @@ static bool refuse_attach(struct inbox_apply_ctx *st, const struct inbox_session
     return false;
 }
 
-/* A connection whose node has died may have left a subscription without its route, or a message of QoS 2 that only
- * its receivers have. */
+/* A connection whose node has died may have left a subscription without its route. */
 static void doubt_former_connection(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     if (s->owner_entry != NULL) {
         inbox_notify_routes_in_doubt(st, s);
         s->settled_hlc = 0;
     }
-    if (s->settled_hlc == 0)
-        inbox_predict_begin_doubt(st, s);
 }
 
 /* Makes the sender the owner of the session: resumes the stored one or creates a new one. */

@@ -24,15 +24,9 @@ struct inbox_inbound *inbox_inbound_put(struct inbox_live *l, uint16_t packet_id
     return &l->inbound[i];
 }
 
-size_t inbox_inbound_count(const struct inbox_session *s)
-{
-    return s->live != NULL ? s->live->inbound_count - (inbox_predict_doubt(s) != NULL) : 0;
-}
-
 static struct inbox_inbound *inbound_find(const struct inbox_session *s, uint64_t packet_id)
 {
-    for (size_t i = inbox_predict_doubt(s) != NULL; s->live != NULL && i < s->live->inbound_count;
-         i++) {
+    for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++) {
         if (s->live->inbound[i].packet_id == packet_id)
             return &s->live->inbound[i];
     }
@@ -61,25 +55,6 @@ void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session 
     range_out_put(st->out, inbound_key(st, s, inbound->packet_id), buf_str(v));
 }
 
-void inbox_inbound_del(struct inbox_apply_ctx *st, struct inbox_session *s,
-                       struct inbox_inbound *inbound)
-{
-    struct inbox_live *l = s->live;
-    range_out_del(st->out, inbound_key(st, s, inbound->packet_id));
-    mem_free(inbound->assigned.p);
-
-    size_t following_count = (size_t)(l->inbound + l->inbound_count - (inbound + 1));
-    memmove(inbound, inbound + 1, following_count * sizeof *inbound);
-    l->inbound_count--;
-}
-
-void inbox_exchange_next_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
-{
-    struct buf *v = inbox_row_begin(st);
-    inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), s->exchange_next);
-    range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_EXCHANGE), buf_str(v));
-}
-
 /* A device loses its power before a PUBREL. After its restart, it counts its packets from 1 again. DUP
  * proves nothing: the first attempt of the new message may have been lost with a connection. */
 static bool is_other_message(const struct inbox_inbound *inbound,
@@ -104,12 +79,10 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
     struct inbox_inbound *inbound = inbound_find(s, packet_id);
     bool is_present = inbound != NULL && !is_other_message(inbound, &f);
     if (!is_present) {
-        uint64_t exchange = inbox_predict_number(st, s, &f); /* may move the entries */
-        inbound = inbound_find(s, packet_id);
         if (inbound == NULL)
             inbound = inbox_inbound_put(inbox_live_ensure(s), (uint16_t)packet_id, /*exchange=*/0);
         mem_free(inbound->assigned.p);
-        *inbound = (struct inbox_inbound){.exchange = exchange,
+        *inbound = (struct inbox_inbound){.exchange = s->exchange_next++,
                                           .claim = f.claim,
                                           .counter = f.counter,
                                           .content = (uint32_t)f.content,
@@ -127,7 +100,6 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
     }
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, exchange), inbound->exchange);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
-    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, next_exchange), inbox_predict_next(s));
     inbox_put_str(&st->out->reply, INBOX_TAG(reply_record, assigned),
                   str_view(inbound->assigned.p, inbound->assigned.n));
 }
@@ -167,9 +139,20 @@ void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields)
     struct inbox_inbound *inbound = inbound_find(s, f.packet_id);
     bool is_present = inbound != NULL;
     if (is_present) {
-        if (inbound->exchange + 1 == s->exchange_next) /* no other row has that number any more */
-            inbox_exchange_next_write(st, s);
-        inbox_inbound_del(st, s, inbound);
+        range_out_del(st->out, inbound_key(st, s, inbound->packet_id));
+        /* no other row contains the next exchange number any more */
+        if (inbound->exchange + 1 == s->exchange_next) {
+            struct buf *v = &st->m->value;
+            v->n = 0;
+            codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+            inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), s->exchange_next);
+            range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_EXCHANGE), buf_str(v));
+        }
+        mem_free(inbound->assigned.p);
+        struct inbox_live *l = s->live;
+        size_t following_count = (size_t)(l->inbound + l->inbound_count - (inbound + 1));
+        memmove(inbound, inbound + 1, following_count * sizeof *inbound);
+        l->inbound_count--;
         inbox_live_free_if_empty(st->m, s);
     }
     inbox_reply_outcome(st, INBOX_OK);

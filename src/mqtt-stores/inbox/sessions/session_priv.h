@@ -112,27 +112,9 @@ struct inbox_inbound *inbox_inbound_put(struct inbox_live *l, uint16_t packet_id
 void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
                          const struct inbox_inbound *inbound);
 uint64_t inbox_inbound_floor(const struct inbox_session *s);
-size_t inbox_inbound_count(const struct inbox_session *s);
-void inbox_inbound_del(struct inbox_apply_ctx *st, struct inbox_session *s,
-                       struct inbox_inbound *inbound);
-void inbox_exchange_next_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
 
 /* presence.c */
 void inbox_presence_begin(struct inbox_apply_ctx *st, struct inbox_session *s, struct str presence);
 void inbox_presence_end(struct inbox_apply_ctx *st, struct inbox_session *s, struct str reason);
 void inbox_presence_load(struct inbox_session *s, struct str presence);
 struct str inbox_presence_of(const struct inbox_session *s);
-
-/* --- predict.c */
-
-/* Returns the exchange for a new message. */
-uint64_t inbox_predict_number(struct inbox_apply_ctx *st, struct inbox_session *s,
-                              const struct inbox_packet_command *f);
-/* inbox_reply.next_exchange */
-uint64_t inbox_predict_next(const struct inbox_session *s);
-/* The last owner may have routed a message without a receive. */
-void inbox_predict_begin_doubt(struct inbox_apply_ctx *st, struct inbox_session *s);
-/* The block in doubt, which is the first inbound exchange; NULL: none. */
-struct inbox_inbound *inbox_predict_doubt(const struct inbox_session *s);
-/* A number that no session has reached by this time. */
-uint64_t inbox_exchange_above_all(uint64_t hlc);

@@ -141,8 +141,7 @@ static void update_live_session(struct attach *attach, const struct inbox_reply 
     live->incarnation = result->incarnation;
     live->attach_seq = result->attach_seq;
     live->settled_hlc = reply->settled_hlc;
-    live->next_exchange = reply->next_exchange;
-    live->unconfirmed_subs = live->unconfirmed_receives = 0;
+    live->unconfirmed_subs = 0;
 
     /* After Clean Start, a late push for the former session must not count: the reader would find no
      * messages below its number, and skip the new ones that get these numbers. */

@@ -106,8 +106,7 @@ void stores_detach(struct stores_client *c, const struct stores_session *s,
     e->op.patience = d->patience;
 
     struct stores_live_session *live = stores_live_session_of(c, s);
-    bool is_settled = live != NULL && live->settled_hlc != 0 && live->unconfirmed_subs == 0 &&
-                      live->unconfirmed_receives == 0;
+    bool is_settled = live != NULL && live->settled_hlc != 0 && live->unconfirmed_subs == 0;
     put_command(&e->op, s, d, is_settled);
 
     if (live != NULL)

@@ -17,14 +17,13 @@ struct stores_live_session {
     /* The session of the last push or announcement during the attach, and the seq after its messages.
      * It may be a former session of the client. Incarnation 0: nothing has come. */
     uint64_t missed_incarnation, missed_next_seq;
-    uint64_t pushed_hlc;    /* the latest log entry that has pushed a message */
-    struct buf deferred;    /* QoS 0 messages that were pushed during the attach (push.c) */
-    uint32_t dropped_count; /* those that found no room there */
-    bool is_abandoned;      /* the connection ended during the attach */
-    uint64_t settled_hlc, next_exchange; /* as in struct inbox_reply */
-    /* Changes of subscriptions, and receives. One that has failed stays unconfirmed. */
-    uint32_t unconfirmed_subs, unconfirmed_receives;
-    struct list verify_link; /* in stores_verify.waiting */
+    uint64_t pushed_hlc;       /* the latest log entry that has pushed a message */
+    struct buf deferred;       /* QoS 0 messages that were pushed during the attach (push.c) */
+    uint32_t dropped_count;    /* those that found no room there */
+    bool is_abandoned;         /* the connection ended during the attach */
+    uint64_t settled_hlc;      /* as in struct inbox_reply */
+    uint32_t unconfirmed_subs; /* changes of subscriptions; one that has failed stays unconfirmed */
+    struct list verify_link;   /* in stores_verify.waiting */
 };
 
 struct stores_live_session *stores_live_session_find(struct stores_client *c, struct str tenant,

@@ -5,8 +5,8 @@
  * incarnation. If the second one fails, the client gets an error. When it subscribes again, the
  * first command has no effect and the second one is repeated.
  *
- * A connection is *settled* if all its subscriptions, with their routes, and all its receives were confirmed. Its
- * detach tells the inbox, and later connections rely on that. */
+ * A connection is *settled* if all its subscriptions, with their routes, were confirmed. Its detach tells the
+ * inbox, and later connections rely on that. */
 #include "definition/queue.h"
 #include "inbox/named.h"
 #include "stores/core/inbox_reply_priv.h"
@@ -34,8 +34,7 @@ struct session_op {
     bool is_add;                      /* for subscriptions: subscribe, not unsubscribe */
     enum outcome inbox_outcome;       /* for subscriptions: the outcome of the inbox */
     struct dist_route route;          /* for subscriptions: its texts are views into text */
-    uint64_t incarnation, attach_seq; /* for subscriptions and receives */
-    uint64_t exchange;                /* for a receive: the predicted one, or 0 */
+    uint64_t incarnation, attach_seq; /* for subscriptions */
     usec_t begun_at;                  /* for subscriptions */
     struct buf text;
     struct str tenant, client, filter; /* views into text */
@@ -81,15 +80,6 @@ static struct stores_live_session *live_of(const struct session_op *request)
     struct stores_session s = {request->tenant, request->client, request->incarnation,
                                request->attach_seq};
     return stores_live_session_of(request->op.client, &s);
-}
-
-/* Returns the connection that waits for the confirmation, or NULL. */
-static struct stores_live_session *live_bind(struct session_op *request,
-                                             const struct stores_session *s)
-{
-    request->incarnation = s->incarnation;
-    request->attach_seq = s->attach_seq;
-    return live_of(request);
 }
 
 static void finish_with_outcome(struct session_op *request, enum outcome outcome,
@@ -226,7 +216,9 @@ static struct session_op *sub_op_new(struct stores_client *c, const struct store
         .sub_id = sub->sub_id,
     };
 
-    struct stores_live_session *live = live_bind(request, s);
+    request->incarnation = s->incarnation;
+    request->attach_seq = s->attach_seq;
+    struct stores_live_session *live = live_of(request);
     if (live != NULL)
         live->unconfirmed_subs++;
     return request;
@@ -342,15 +334,6 @@ void stores_hurry(struct stores_client *c, const struct stores_session *s)
 static void finish_receive(struct session_op *request, enum outcome outcome,
                            const struct inbox_reply *r)
 {
-    if (outcome == OUTCOME_OK && request->exchange != 0 && request->exchange != r->exchange)
-        outcome = OUTCOME_E_UNKNOWN; /* the block of that number then comes into doubt */
-
-    struct stores_live_session *live = live_of(request);
-    if (live != NULL && outcome == OUTCOME_OK) {
-        live->unconfirmed_receives--;
-        live->next_exchange = r->next_exchange;
-    }
-
     struct stores_exchange e = {.outcome = outcome,
                                 .exchange = r->exchange,
                                 .floor = r->floor,
@@ -361,24 +344,6 @@ static void finish_receive(struct session_op *request, enum outcome outcome,
     void *arg = request->arg;
     session_op_free(request);
     cb(arg, &e);
-}
-
-bool stores_qos2_predict(struct stores_client *c, const struct stores_session *s,
-                         const struct stores_packet *packet, struct stores_exchange *out)
-{
-    const struct stores_live_session *live = stores_live_session_of(c, s);
-    if (live == NULL || live->unconfirmed_receives > 0)
-        return false;
-
-    struct inbox_packet stored = {.id = packet->id, .content = packet->content};
-    uint64_t exchange = inbox_exchange_predict(live->next_exchange, &stored, stores_time(c));
-    if (exchange == 0)
-        return false;
-
-    /* After a failure, another message may get a lower number of the same block. */
-    out->floor = live->next_exchange;
-    out->exchange = exchange;
-    return true;
 }
 
 /* Stores the packet identifier of an inbound QoS 2 PUBLISH until its PUBREL. */
@@ -393,21 +358,11 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
     request->arg = arg;
     request->op.patience = packet->patience;
 
-    request->exchange = packet->exchange;
-
-    struct inbox_packet stored = {.id = packet->id, .exchange = packet->exchange};
+    struct inbox_packet stored = {.id = packet->id};
     if (stores_can(c, FORMAT_CAN_ORDER_BY_NUMBERS)) {
         stored.claim = packet->writer.claim;
         stored.counter = packet->writer.counter;
         stored.content = packet->content;
-    }
-
-    struct stores_live_session *live = live_bind(request, s);
-    if (live != NULL)
-        live->unconfirmed_receives++;
-    if (stores_can(c, FORMAT_CAN_SETTLED_SESSIONS)) {
-        stored.may_predict = true;
-        stored.is_dup = packet->is_dup;
     }
     inbox_command_receive(&request->op.bytes, &ref, &stored);
     stores_op_send(&request->op);

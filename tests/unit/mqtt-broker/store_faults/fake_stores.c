@@ -456,7 +456,7 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
     call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
-/* These four need format 7, which these stores do not have. */
+/* These three need format 7, which these stores do not have. */
 void stores_local_route_add(struct stores_client *c, const struct stores_route *r,
                             stores_done *done, void *arg)
 {
@@ -474,13 +474,6 @@ bool stores_sub_is_unchanged(struct stores_client *c, const struct stores_sessio
                              const struct stores_sub *sub)
 {
     (void)c, (void)s, (void)sub;
-    return false;
-}
-
-bool stores_qos2_predict(struct stores_client *c, const struct stores_session *s,
-                         const struct stores_packet *packet, struct stores_exchange *out)
-{
-    (void)c, (void)s, (void)packet, (void)out;
     return false;
 }
 
