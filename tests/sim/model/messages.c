@@ -90,7 +90,7 @@ static bool may_be_deleted_midway(const struct model *m, const struct connection
 static bool has_reached_node(const struct model *m, const struct message *msg, usec_t settled)
 {
     const struct connection *c = msg->last_connection;
-    if (!c->session || c->has_stalled || msg->send_count > 1 || may_be_cut_short(c))
+    if (!c->session || c->has_stalled || msg->send_count > 1)
         return false;
     return c->ended_at > settled ||
            (c->disconnect && c->ending == ENDING_CLOSED && !may_be_deleted_midway(m, c));

@@ -296,10 +296,8 @@ static inline bool has_rival_before(const struct connection *c)
 #define MODEL_THROTTLE_USEC_MAX (5 * USEC_SEC)
 bool may_be_throttled(const struct connection *c);
 
-/* LIMITS, "How long a publish waits": a CONNECT "waits for up to 5 seconds while the node reads the last
- * packets of the previous connection". Tells whether c has left so many without an answer. */
+/* A node may need this long for the packets that a connection has left without an answer. */
 #define MODEL_LAST_PACKETS_USEC (5 * USEC_SEC)
-bool may_be_cut_short(const struct connection *c);
 
 /* How many of these requests, which are in the order of time, were sent by then. */
 size_t count_requests_until(struct request *const *requests, size_t count, usec_t at);

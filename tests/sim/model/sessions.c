@@ -25,7 +25,7 @@ bool may_be_throttled(const struct connection *c)
     return false;
 }
 
-bool may_be_cut_short(const struct connection *c)
+static bool has_long_backlog(const struct connection *c)
 {
     return c->next && c->last_packet_count > LONG_BACKLOG_COUNT;
 }
@@ -48,7 +48,7 @@ usec_t turn_at(const struct connection *c, usec_t sent_at)
     size_t count = count_requests_until(c->requests.at, c->requests.count, sent_at);
     usec_t at = count > 0 ? c->requests.at[count - 1]->all_answered_at : c->accepted_at;
     bool is_last = at == USEC_NEVER || sent_at + MODEL_PROMPT_USEC > c->ended_at;
-    if (is_last && c->session && may_be_cut_short(c))
+    if (is_last && c->session && has_long_backlog(c))
         at = usec_add(usec_max(c->ended_at, c->next->connect->at), MODEL_LAST_PACKETS_USEC);
     else if (at == USEC_NEVER)
         at =

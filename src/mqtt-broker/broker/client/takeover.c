@@ -10,9 +10,10 @@
 
 #include "broker/client/input_priv.h"
 #include "broker/client/overtake_priv.h"
+#include "broker/publish/room_priv.h"
 #include "net/pace.h"
 
-/* The input of a client with a rate limit can last for minutes, and its next CONNECT must not fail. */
+/* For input without a certain end. The next CONNECT of the client must not fail for it. */
 #define INPUT_USEC_MAX CONTACT_OPERATION_USEC
 #define CHECK_USEC (50 * USEC_MSEC)
 #define BEHIND_BYTES ((size_t)16 << 10) /* less input cannot fill a TCP window */
@@ -49,13 +50,27 @@ static bool is_behind(struct broker_conn *c)
             net_stream_peek(c->stream, BEHIND_BYTES, &byte, 1) > 0);
 }
 
+/* A rate limit can stretch the input to minutes, and a wait for room has no end. All other waits have one. */
+static bool is_restrained(const struct broker_conn *c)
+{
+    return c->is_slowed || broker_room_is_waiting(c);
+}
+
 bool broker_takeover_await_input(struct broker_conn *c)
 {
-    if (!c->stream || c->client.takeover_checks_left == 0 ||
-        !(has_finished_sending(c) || is_behind(c)))
+    if (!c->stream)
         return false;
 
-    c->client.takeover_checks_left--;
+    bool has_finished = has_finished_sending(c);
+    if (!has_finished && !is_behind(c))
+        return false;
+
+    if (!has_finished || is_restrained(c)) {
+        if (c->client.takeover_checks_left == 0)
+            return false;
+        c->client.takeover_checks_left--;
+    }
+
     c->client.is_taken_over = true;
     c->ends_at = broker_loop_now(c->loop) + CHECK_USEC;
     net_timer_set_by(c->loop->net, &c->timer, c->ends_at);
