@@ -246,31 +246,34 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
     t, cid = topic("quorum"), "q-%d" % random.getrandbits(30)
     subscribed(nodes[0], t + "/kept", 1, cid, clean=False, p=[(0x11, 600)]).disconnect()
     live = subscribed(nodes[0], t + "/live", 0)
-    p5, p4 = connected(nodes[0]), Client(nodes[0].port, 4)
+    p5, p4, to_live = connected(nodes[0]), Client(nodes[0].port, 4), connected(nodes[0])
     p4.connect()
     publish_acked(p5, t + "/kept", "before")
     wait_three_voters(nodes)
     for n in nodes[1:]:
         n.kill()
+
+    # All requests wait at the same time. One after the other, they would last until the node gives up its clients.
     p4.publish(t + "/kept", "v4", 1, wait=False)
     p5.publish(t + "/kept", "v5", 1, wait=False)
     # Other nodes may have subscribers that this one does not know. QoS 0 reaches the known ones, until they are disconnected.
     late = retry(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
     late.publish(t + "/live", "not promised")
+    to_live.publish(t + "/live", "refused", 1, wait=False)
+    refused = Client(nodes[0].port, 5)
+    refused.connect(cid, clean=False, ok=False, p=[(0x11, 600)])  # the former leader may commit it later, with this expiry
+
     assert live.message() == (t + "/live", "not promised")
     answer = p5.recv(CLUSTER_TIMEOUT)
     is_refused = (answer.kind, answer.reason) == (PUBACK, 0x83)
     if not is_refused:  # the message is in the log of the former leader, which may commit it later
         assert (answer.kind, answer.reason) == (DISCONNECT, 0x89)
-        p5 = retry(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
     try:
         p4.expect(PUBACK, CLUSTER_TIMEOUT)
         assert False, "a PUBACK without a quorum"
     except Closed:
         pass  # MQTT 3.1.1 has no other way to refuse
-    assert p5.publish(t + "/live", "refused", 1) >= 0x80
-    refused = Client(nodes[0].port, 5)
-    refused.connect(cid, clean=False, ok=False, p=[(0x11, 600)])  # the former leader may commit it later, with this expiry
+    assert to_live.expect(PUBACK, CLUSTER_TIMEOUT).reason >= 0x80
     assert refused.closed(CLUSTER_TIMEOUT) is None
     assert_quorum_loss_reported(w, nodes)
     live.expect(DISCONNECT, CLUSTER_TIMEOUT)  # without the refused message
