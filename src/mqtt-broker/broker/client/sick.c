@@ -1,4 +1,4 @@
-/* Publishers on other nodes do not wait for an unresponsive node (peer/forward.c). So it keeps no
+/* Publishers on other nodes do not wait for an unresponsive node (peer/fate.c). So it keeps no
  * clean session with a subscription of QoS 1 or 2. Its other clients stay until it really misses a
  * message (peer/contact.c): they delay nobody, and may know no other address.
  *

@@ -13,14 +13,8 @@
  * messages therefore count at the gate of the links until they are confirmed.
  *
  * Publishes do not wait for a process that is unresponsive or silent (reach.c). Their messages still go
- * to it, but may be lost, so it is told that its subscribers of QoS 1 and 2 may have missed some.
- *
- * Messages do not wait for a process that is taken for dead. Such a process may only have hung or
- * been cut off. When it is back, it is told that it has missed messages, and disconnects the clients
- * concerned (contact.c). That report comes before any later message, so no subscriber sees the gap. The
- * messages are not kept, as they would arrive after newer ones of the
- * same publishers. A loop that was cut off or sick itself reports nothing: it would disconnect the clients of
- * the healthy majority.
+ * to it, but may be lost. Messages do not wait for a process that is taken for dead (fate.c). They are not
+ * kept, as they would arrive after newer ones of the same publishers. It learns of both (missed.c).
  *
  * 1. done is called once for each message that was accepted with it.
  * 2. A batch has at most BATCH_BYTES_MAX bytes, apart from a batch with a single large message.
@@ -36,6 +30,7 @@
 #include "base/mem.h"
 #include "broker/peer/batch_priv.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/peer/forwarding_priv.h"
 #include "broker/peer/reach_priv.h"
 #include "broker/report/loss_priv.h"
 #include "cluster/cluster.h"
@@ -52,9 +47,8 @@
 /* With so much unanswered, a node counts as behind. */
 #define BACKLOG_BYTES capacity("backlog of a node", 512 << 10, 1024)
 #define ASK_USEC_MAX USEC_SEC
-#define RETRY_USEC (20 * USEC_MSEC)       /* delay before failed batches are sent again */
-#define WATCH_USEC (50 * USEC_MSEC)       /* interval of checks while a reply is late */
-#define DEAD_CHECK_USEC (200 * USEC_MSEC) /* interval of checks whether a dead process is back */
+#define RETRY_USEC (20 * USEC_MSEC) /* delay before failed batches are sent again */
+#define WATCH_USEC (50 * USEC_MSEC) /* interval of checks while a reply is late */
 /* A reply is requested after so many bytes, or so long after the first batch without one. */
 #define CONFIRM_BYTES (BACKLOG_BYTES / 2)
 #define CONFIRM_USEC (500 * USEC_MSEC)
@@ -64,90 +58,6 @@
 #define BURST_BYTES (BACKLOG_BYTES * 4)
 #define BURST_USEC                                                                                 \
     USEC_SEC /* without a reply by then, the node hangs, and must not slow publishers */
-
-enum forward_state {
-    FORWARD_FLOWING,
-    FORWARD_BROKEN,  /* a batch has failed: nothing is sent until the retry */
-    FORWARD_PROBING, /* the first batch was repeated, and the others wait for its reply */
-};
-
-/* The messages that some subscribers of the process have missed. */
-struct missed {
-    struct broker_forward *forward;
-    usec_t at; /* the last of them; 0: the process knows of all */
-};
-
-/* The state of sending to one process of another node. */
-struct broker_forward {
-    struct list link; /* in `forwards` of the loop */
-    struct broker_loop *loop;
-    struct uuid node;
-    uint64_t epoch;
-    enum forward_state state;
-    struct broker_peer_batch *open;        /* the batch of the current turn */
-    struct list sent, unsent;              /* the unconfirmed batches */
-    size_t awaited_bytes, unawaited_bytes; /* of these two lists */
-    size_t cast_bytes;                     /* sent since a reply was last requested */
-    uint64_t last_number;                  /* number of the last batch */
-    usec_t progress_at;                    /* the last reply, or when the wait for one began */
-    usec_t absent_at;                      /* when a retry last found this loop absent */
-    usec_t watched_until;                  /* even if no publish waits */
-    bool has_backlog;                      /* as of the last reply */
-    usec_t narrow_until;                   /* a reply was late: the link works, but is too slow */
-    /* broker_forward_waiter, in the order of their batches: of broker_forward_await and _confirm */
-    struct list waiters, confirmations;
-    struct missed missed[BROKER_MISSED_COUNT];
-    struct broker_reach *reach; /* NULL: no reply was late yet */
-    struct net_timer retry_timer, confirm_timer, watch_timer;
-};
-
-/* ---- what the cluster says about the process ---- */
-
-static bool is_unresponsive(const struct broker_loop *l, const struct uuid *node)
-{
-    return cluster_member_has_flag(broker_peer_view(l), node, CLUSTER_FLAG_UNRESPONSIVE);
-}
-
-/* Witnesses have confirmed a silence, so that needs no further proof that this node is in contact. */
-static bool must_wait(const struct broker_forward *f)
-{
-    if (broker_reach_is_silent(f->reach))
-        return false;
-    return !is_unresponsive(f->loop, &f->node) ||
-           !contact_is_view_reliable(broker_contact_get(f->loop), net_clock_now());
-}
-
-static bool seems_dead(const struct broker_forward *f)
-{
-    struct cluster_view *view = broker_peer_view(f->loop);
-    const struct cluster_member *m = cluster_member_find(view, &f->node);
-    if (m == NULL)
-        return cluster_is_joined(view);
-
-    /* gossip takes some seconds longer to declare it dead */
-    if (m->state == CLUSTER_ST_SUSPECT &&
-        cluster_link_is_refused(cluster_view_link(view), &f->node))
-        return true;
-    return m->epoch > f->epoch || (m->epoch == f->epoch && m->state >= CLUSTER_ST_DEAD);
-}
-
-/* Tells whether the process has ended or is unresponsive, as far as a node with a current view of
- * the cluster can know. A node that was cut off takes the others for dead, but then its index is behind. */
-static bool has_failed(const struct broker_forward *f)
-{
-    return (seems_dead(f) || is_unresponsive(f->loop, &f->node)) &&
-           stores_index_state_get(f->loop->stores) != STORES_INDEX_BEHIND &&
-           contact_is_view_reliable(broker_contact_get(f->loop), net_clock_now());
-}
-
-/* Tells whether the process can never come back: its node has left, was forgotten or runs another
- * process. */
-static bool is_gone_for_good(struct broker_loop *l, const struct uuid *node, uint64_t epoch)
-{
-    const struct cluster_member *m = cluster_member_find(broker_peer_view(l), node);
-    return m ? m->epoch > epoch || (m->epoch == epoch && m->state == CLUSTER_ST_LEFT)
-             : cluster_is_joined(broker_peer_view(l));
-}
 
 /* ---- unconfirmed batches ---- */
 
@@ -176,7 +86,7 @@ static void batch_end(struct broker_forward *f, struct broker_peer_batch *b)
     broker_peer_batch_end(b, BROKER_OK);
 }
 
-static void schedule_retry(struct broker_forward *f, usec_t delay)
+void broker_forward_schedule_retry(struct broker_forward *f, usec_t delay)
 {
     net_timer_set_by(f->loop->net, &f->retry_timer, usec_add(broker_loop_now(f->loop), delay));
 }
@@ -196,8 +106,9 @@ static void waiters_end(struct broker_forward *f, struct list *waiters, uint64_t
 static bool may_slow_publishers(const struct broker_forward *f)
 {
     usec_t now = broker_loop_now(f->loop);
-    bool is_in_burst = f->state == FORWARD_FLOWING && now < f->progress_at + BURST_USEC;
-    return (now < f->narrow_until || is_in_burst) && must_wait(f) && !seems_dead(f);
+    bool is_in_burst = f->state == BROKER_FORWARD_FLOWING && now < f->progress_at + BURST_USEC;
+    return (now < f->narrow_until || is_in_burst) && broker_fate_must_wait(f) &&
+           !broker_fate_seems_dead(f);
 }
 
 static bool is_idle(const struct broker_forward *f)
@@ -207,20 +118,13 @@ static bool is_idle(const struct broker_forward *f)
 
 static bool is_worth_waiting_for(const struct broker_forward *f)
 {
-    return !is_idle(f) && must_wait(f) && !seems_dead(f);
+    return !is_idle(f) && broker_fate_must_wait(f) && !broker_fate_seems_dead(f);
 }
 
 static void mark_broken(struct broker_forward *f)
 {
-    f->state = FORWARD_BROKEN;
-    schedule_retry(f, RETRY_USEC);
-}
-
-static void note_missed(struct broker_forward *f, enum broker_missed who)
-{
-    f->missed[who] = (struct missed){f, net_clock_now()};
-    broker_contact_note_skipped(f->loop, &f->node);
-    schedule_retry(f, DEAD_CHECK_USEC);
+    f->state = BROKER_FORWARD_BROKEN;
+    broker_forward_schedule_retry(f, RETRY_USEC);
 }
 
 /* ---- sending ---- */
@@ -252,7 +156,7 @@ static struct cluster_call call_of(const struct broker_loop *l, const struct uui
 static bool needs_reply(const struct broker_forward *f, const struct broker_peer_batch *b)
 {
     if (b->awaited_count > 0 || b->message_count == 0 || b->wants_reply ||
-        f->state == FORWARD_PROBING)
+        f->state == BROKER_FORWARD_PROBING)
         return true;
     return f->cast_bytes + b->bytes.n >= CONFIRM_BYTES;
 }
@@ -283,7 +187,8 @@ static int batch_send(struct broker_forward *f, struct broker_peer_batch *b)
 
 static bool may_send(const struct broker_forward *f)
 {
-    return f->state == FORWARD_FLOWING || (f->state == FORWARD_PROBING && list_empty(&f->sent));
+    return f->state == BROKER_FORWARD_FLOWING ||
+           (f->state == BROKER_FORWARD_PROBING && list_empty(&f->sent));
 }
 
 static void send_unsent(struct broker_forward *f)
@@ -293,7 +198,7 @@ static void send_unsent(struct broker_forward *f)
 
         /* The batches in the queue of the link are not lost, so only this one must be repeated. */
         if (outcome == CLUSTER_LINK_E_OVERLOADED && !list_empty(&f->sent)) {
-            schedule_retry(f, RETRY_USEC);
+            broker_forward_schedule_retry(f, RETRY_USEC);
             return;
         }
         if (outcome != 0) {
@@ -336,12 +241,12 @@ static void on_reply(void *arg, int outcome, struct str reply)
     }
     batch_end(f, b);
 
-    if (f->state == FORWARD_PROBING)
-        f->state = FORWARD_FLOWING;
+    if (f->state == BROKER_FORWARD_PROBING)
+        f->state = BROKER_FORWARD_FLOWING;
     send_unsent(f);
 }
 
-static struct broker_peer_batch *open_ensure(struct broker_forward *f)
+struct broker_peer_batch *broker_forward_open_batch(struct broker_forward *f)
 {
     if (f->open == NULL) {
         f->open = broker_peer_batch_new(f);
@@ -369,68 +274,15 @@ static void open_send(struct broker_forward *f)
 
 static void request_reply(struct broker_forward *f)
 {
-    open_ensure(f)->wants_reply = true;
+    broker_forward_open_batch(f)->wants_reply = true;
 }
 
 static void on_confirm_timer(void *arg, usec_t now)
 {
     struct broker_forward *f = arg;
     (void)now;
-    if (f->cast_bytes > 0 && f->state == FORWARD_FLOWING)
+    if (f->cast_bytes > 0 && f->state == BROKER_FORWARD_FLOWING)
         request_reply(f);
-}
-
-/* ---- reports of missed messages ---- */
-
-static void on_report_done(void *arg, enum broker_result result)
-{
-    const struct missed *missed = arg;
-    if (result != BROKER_OK)
-        note_missed(missed->forward, (enum broker_missed)(missed - missed->forward->missed));
-}
-
-static void add_missed_report(struct broker_forward *f, enum broker_missed who,
-                              struct broker_peer_batch *b)
-{
-    static const struct broker_forward_ops ops = {.done = on_report_done};
-    struct buf ago = {0};
-    buf_put_u64(&ago, usec_until(f->missed[who].at, net_clock_now()));
-    f->missed[who].at = 0;
-
-    struct codec_msg msg = {
-        .topic = STR("missed"), .payload = buf_str(&ago), .props = STR(""), .publisher = STR("")};
-    struct broker_peer_record r = {.tenant = BROKER_PEER_MISSED, .qos = (uint8_t)who, .msg = &msg};
-    broker_peer_batch_add(b, &r,
-                          &(struct broker_peer_message){.ops = &ops, .arg = &f->missed[who]});
-    buf_deinit(&ago);
-}
-
-/* Nobody waits for order 5, so the will of its publisher may pass it on the link from another node. The first
- * report therefore leaves at once, and another one when the process is back. */
-static void note_unawaited(struct broker_forward *f)
-{
-    if (f->missed[BROKER_MISSED_BY_ACKNOWLEDGING].at == 0) {
-        note_missed(f, BROKER_MISSED_BY_ACKNOWLEDGING);
-        add_missed_report(f, BROKER_MISSED_BY_ACKNOWLEDGING, open_ensure(f));
-    }
-    note_missed(f, BROKER_MISSED_BY_ACKNOWLEDGING);
-}
-
-/* An unresponsive process keeps its subscribers of QoS 0, so it must learn of their losses at once.
- * It has sent the others away already. */
-static void report_missed(struct broker_forward *f, enum broker_missed who)
-{
-    if (f->missed[who].at == 0)
-        return;
-
-    bool is_back = !seems_dead(f);
-    if (who == BROKER_MISSED_BY_ACKNOWLEDGING)
-        is_back =
-            is_back && !is_unresponsive(f->loop, &f->node) && !broker_reach_is_silent(f->reach);
-    if (is_back)
-        add_missed_report(f, who, open_ensure(f));
-    else
-        schedule_retry(f, DEAD_CHECK_USEC);
 }
 
 /* ---- while a reply is late ---- */
@@ -450,7 +302,7 @@ static void release_publishes(struct broker_forward *f)
     struct broker_peer_batch *released = broker_peer_batch_new(f);
     release_all(f, &f->sent, released);
     release_all(f, &f->unsent, released);
-    note_unawaited(f);
+    broker_missed_note_unawaited(f);
     broker_peer_batch_end(released, BROKER_OK);
 }
 
@@ -470,7 +322,7 @@ static void on_watch_timer(void *arg, usec_t now)
         f->reach = broker_reach_free(f->reach);
         return;
     }
-    if (seems_dead(f)) { /* the failed batches decide from here on */
+    if (broker_fate_seems_dead(f)) { /* the failed batches decide from here on */
         f->reach = broker_reach_free(f->reach);
         return;
     }
@@ -480,7 +332,7 @@ static void on_watch_timer(void *arg, usec_t now)
         f->reach = broker_reach_new(f->loop, &f->node, f->epoch);
     if (f->reach != NULL)
         broker_reach_check(f->reach);
-    if (f->awaited_bytes > 0 && !must_wait(f))
+    if (f->awaited_bytes > 0 && !broker_fate_must_wait(f))
         release_publishes(f);
 }
 
@@ -506,7 +358,7 @@ static void abandon_all(struct broker_forward *f)
 
     list_pop_each (b, &abandoned, struct broker_peer_batch, link) {
         if (b->message_count > 0)
-            note_missed(f, BROKER_MISSED_BY_ALL);
+            broker_missed_note(f, BROKER_MISSED_BY_ALL);
         record_loss(f, b->awaited_count, /*is_qos0=*/false);
         record_loss(f, b->message_count - b->awaited_count, /*is_qos0=*/true);
         batch_end(f, b);
@@ -561,8 +413,8 @@ static void remove_messages(struct broker_forward *f, struct broker_peer_batch *
         broker_peer_batch_remove(b, is_of_ended_connection, f->loop, removed->lost);
 
     if (leaves_gap) {
-        note_missed(f, BROKER_MISSED_BY_ALL);
-        add_missed_report(f, BROKER_MISSED_BY_ALL, b);
+        broker_missed_note(f, BROKER_MISSED_BY_ALL);
+        broker_missed_add_report(f, BROKER_MISSED_BY_ALL, b);
     }
     bytes_add(f, b);
 }
@@ -600,7 +452,7 @@ static void recover(struct broker_forward *f)
     if (is_absent)
         f->absent_at = broker_loop_now(f->loop);
     if (awaits_reply(f)) {
-        schedule_retry(f, RETRY_USEC);
+        broker_forward_schedule_retry(f, RETRY_USEC);
         return;
     }
 
@@ -610,15 +462,15 @@ static void recover(struct broker_forward *f)
         list_push_front(&f->unsent, last);
     }
     f->cast_bytes = 0;
-    if (has_failed(f))
+    if (broker_fate_has_failed(f))
         abandon_all(f);
     else
         remove_stale_messages(f);
 
     if (is_absent && !list_empty(&f->unsent))
-        schedule_retry(f, CONTACT_POLL_USEC);
+        broker_forward_schedule_retry(f, CONTACT_POLL_USEC);
     else
-        f->state = FORWARD_PROBING;
+        f->state = BROKER_FORWARD_PROBING;
 }
 
 static void forward_free(struct broker_forward *f)
@@ -639,16 +491,16 @@ static void on_retry_timer(void *arg, usec_t now)
 {
     struct broker_forward *f = arg;
     (void)now;
-    if (f->state == FORWARD_BROKEN)
+    if (f->state == BROKER_FORWARD_BROKEN)
         recover(f);
     send_unsent(f);
 
-    if (is_idle(f) && is_gone_for_good(f->loop, &f->node, f->epoch)) {
+    if (is_idle(f) && broker_fate_is_gone_for_good(f->loop, &f->node, f->epoch)) {
         forward_free(f);
         return;
     }
     for (enum broker_missed who = 0; who < BROKER_MISSED_COUNT; who++)
-        report_missed(f, who);
+        broker_missed_report(f, who);
 }
 
 /* ---- functions for other files ---- */
@@ -691,7 +543,7 @@ void broker_forward_watch(struct broker_loop *l, const struct dist_node *to)
 
 bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to)
 {
-    return !broker_peer_view(l) || must_wait(forward_ensure(l, to));
+    return !broker_peer_view(l) || broker_fate_must_wait(forward_ensure(l, to));
 }
 
 /* Too much QoS 0 waits for the process. If it still confirms batches, that is overload, which drops
@@ -701,7 +553,7 @@ static void drop_unawaited(struct broker_forward *f, const struct codec_msg *msg
     bool is_silent = usec_until(f->progress_at, broker_loop_now(f->loop)) > CONTACT_REPORT_USEC;
     bool was_absent = broker_contact_is_absent(f->loop) || f->absent_at >= f->progress_at;
     if ((is_silent && !was_absent) || msg->qos > 0)
-        note_missed(f, BROKER_MISSED_BY_ALL);
+        broker_missed_note(f, BROKER_MISSED_BY_ALL);
 }
 
 bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
@@ -724,14 +576,14 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
 
     /* The process was taken for dead, and has missed order 5. Its subscribers must be gone before order 6. */
     if (unlikely(f->missed[BROKER_MISSED_BY_ALL].at != 0))
-        add_missed_report(f, BROKER_MISSED_BY_ALL, open_ensure(f));
+        broker_missed_add_report(f, BROKER_MISSED_BY_ALL, broker_forward_open_batch(f));
 
     struct broker_peer_record r = {
         send->tenant->name.view, send->conn_id, send->sub_id, send->qos, send->flags, send->msg};
     struct broker_peer_message message = {.ops = ops, .arg = arg};
     if (!ops)
         message.from_conn_id = send->from_conn_id;
-    broker_peer_batch_add(open_ensure(f), &r, &message);
+    broker_peer_batch_add(broker_forward_open_batch(f), &r, &message);
     return true;
 }
 
@@ -783,13 +635,13 @@ bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *t
         return false;
 
     size_t bytes = f->awaited_bytes + (f->open ? f->open->awaited_bytes : 0);
-    return (f->has_backlog || bytes > BACKLOG_BYTES) && must_wait(f);
+    return (f->has_backlog || bytes > BACKLOG_BYTES) && broker_fate_must_wait(f);
 }
 
 bool broker_forward_is_retrying(struct broker_loop *l, const struct dist_node *to)
 {
     const struct broker_forward *f = forward_find(l, to);
-    return f && f->state != FORWARD_FLOWING && !list_empty(&f->unsent);
+    return f && f->state != BROKER_FORWARD_FLOWING && !list_empty(&f->unsent);
 }
 
 /* The question takes the way of the batches, so that the answer considers those already sent. */
@@ -808,14 +660,14 @@ bool broker_forward_ask(struct broker_loop *l, const struct dist_node *to,
 void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to,
                                 enum broker_missed who)
 {
-    if (!broker_peer_view(l) || is_gone_for_good(l, &to->uuid, to->epoch))
+    if (!broker_peer_view(l) || broker_fate_is_gone_for_good(l, &to->uuid, to->epoch))
         return;
 
     struct broker_forward *f = forward_ensure(l, to);
     if (who == BROKER_MISSED_BY_ACKNOWLEDGING)
-        note_unawaited(f);
+        broker_missed_note_unawaited(f);
     else
-        note_missed(f, who);
+        broker_missed_note(f, who);
 }
 
 void broker_forward_flush(struct broker_loop *l)
