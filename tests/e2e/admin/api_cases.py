@@ -421,6 +421,14 @@ def test_api_on_any_node_serves_the_whole_cluster(w):
                                {ids[0]: [], ids[1]: ["fast"], ids[2]: []}))
 
 
+def assert_has_replica(port, node_id):
+    """A node that has just joined gets its replica later, and then the members of the range."""
+    ranges = api_get(port, "/store/ranges", store_name="inbox.store", store_id=node_id)
+    assert_not_empty(ranges)
+    for r in ranges:
+        assert r["role"] in ("leader", "follower", "learner", "candidate") and node_id in json.dumps(r["clusterConfig"]), r
+
+
 def test_api_reads_stored_data_from_any_node(w):
     nodes, ports = cluster_with_api(w, 3)
     head = dict(token=OPERATE, tenant_id="default", client_type="t")
@@ -445,8 +453,7 @@ def test_api_reads_stored_data_from_any_node(w):
     for p in ports:
         retry(lambda: assert_not_empty(api_get(p, "/store/landscape", store_name="retain.store")))  # changes on other nodes arrive by gossip
         local = api_get(p, "/cluster")["local"]
-        assert all(r["role"] in ("leader", "follower", "learner", "candidate") and local in json.dumps(r["clusterConfig"])
-                   for r in api_get(p, "/store/ranges", store_name="inbox.store", store_id=local))
+        retry(lambda: assert_has_replica(p, local))
         assert api_request(p, "GET", "/store/ranges", token=READ, store_name="inbox.store",
                            store_id="00000000-0000-0000-0000-00000000000a") == (404, "no such node (bilrostctl cluster shows them)")
     assert retry(lambda: assert_equal(api_request(ports[1], "DELETE", "/retain", expiry_seconds=0, **head), (200, '{"removed":3}'))) is None
