@@ -126,15 +126,11 @@ check: tests all ## unit, golden, fuzz corpora and simulators; add SAN=address,u
 	@$(call run_with_units,$(SIMS:%="scripts/ci/run-sim short %") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay) \
 	  scripts/ci/check-conformance)
 
-# The quick suite has time to compile and run only these with sanitizers. They have sockets, timers and callbacks, which
-# cause most wrong accesses. The other programs use the processors while these wait.
-QUICK_SANITIZED := $(filter-out engine,$(THREADED))
-QUICK_PLAIN := $(filter-out $(QUICK_SANITIZED:%=$(B)/unit/%.test),$(UNITS)) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)
-quick-sanitized-programs: $(QUICK_SANITIZED:%=$(B)/unit/%.test)
-quick-plain-programs: $(QUICK_PLAIN) $(SIMS)
-check-quick: quick-sanitized-programs
-	@$(call run_with_units,$(QUICK_PLAIN:$(B)/%=build/%) $(SIM_NAMES:%="scripts/ci/run-sim quick build/sim/%") \
-	  $(QUICK_SANITIZED:%=$(B)/unit/%.test))
+# The simulators and the modules with threads take longest, so they begin.
+QUICK_FIRST := $(THREADED:%=$(B)/unit/%.test)
+check-quick: unit-programs $(SIMS)
+	@$(call run_with_units,$(SIMS:%="scripts/ci/run-sim quick %") $(QUICK_FIRST) \
+	  $(filter-out $(QUICK_FIRST),$(UNITS)) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay))
 check-units: unit-programs
 	@$(call run_with_units,$(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay))
 
@@ -155,5 +151,5 @@ soak: all ## 30 minutes with all features, a rolling upgrade and all faults: not
 
 FORCE:
 .PHONY: FORCE soak support tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long sim-coverage release-check check-greedy check-arm64 check-newest check-oldest canaries unit-programs \
-  tsan-programs tsan check check-quick check-units quick-sanitized-programs quick-plain-programs lab chaos spread scale torture
+  tsan-programs tsan check check-quick check-units lab chaos spread scale torture
 -include $(wildcard $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d $(B)/t/unit/*/*/*.d)

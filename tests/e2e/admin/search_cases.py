@@ -276,6 +276,7 @@ def test_tenants_show_their_limits_and_settings(w):
     assert [t["tenantId"] for t in api_get(port, "/tenants")["tenants"]] == ["acme", "default"]
 
 
+@slow("needs much processor time")
 def test_subscriptions_of_one_client_fill_several_pages(w):
     """Each row repeats the client identifier, so the rows of one client exceed a message between nodes."""
     nodes, ports = cluster_with_api(w, 2)

@@ -189,6 +189,7 @@ class Operator:
         return answers == {200}
 
 
+@slow("needs much processor time")
 def test_revocation_reaches_all_that_a_user_holds(w):
     with Service(lambda *_: {"result": "allow"}) as service:
         site = Site(w, service)

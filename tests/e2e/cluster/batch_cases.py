@@ -80,6 +80,7 @@ def assert_acknowledgements_do_not_wait(n, metric, topic, topic_filter):
             assert time.monotonic() < end, topic_filter
 
 
+@slow("needs much processor time")
 def test_acknowledgements_of_a_short_queue_do_not_wait(w):
     """They would keep room that the next burst needs."""
     n, metric = metrics_node(w, "batch_delay_ms = 200;", data=True)

@@ -141,6 +141,7 @@ def test_broadcasts_continue_through_an_upgrade(w):
     assert_queues(nodes[1], ["qos0", *names[::100]], bodies)
 
 
+@slow("needs much processor time")
 def test_long_identifiers_do_not_stop_a_message(w):
     """Together they are larger than a command."""
     n, _ = metrics_node(w, "", data=True)

@@ -342,6 +342,7 @@ def test_unread_answers_are_bounded_without_any_limit(w):
     assert top["largest"][0]["memoryBytes"] > 16 * MIB and top["largestTenants"][0]["tenantId"] == "default", top
 
 
+@slow("needs much processor time")
 def test_repeated_subscribe_keeps_no_old_replays(w):
     """The client acknowledges nothing, so retained messages wait for each filter. It renews half of them at a time."""
     n, _ = metrics_node(w, "")
@@ -379,10 +380,12 @@ def test_pages_of_large_retained_messages_count(w):
     assert_pages_stay_small(w, "64M", 100000)
 
 
+@slow("needs much processor time")
 def test_pages_of_large_retained_messages_leave_a_large_budget_free(w):
     assert_pages_stay_small(w, "4G", 30000)
 
 
+@slow("needs much processor time")
 def test_overlapping_scrapes_of_thousands_of_tenants_are_complete(w):
     """Two Prometheus servers ask at once, and the 22 MB of text take several turns."""
     names = ["tenant%d" % i for i in range(4000)]
@@ -653,6 +656,7 @@ def test_will_and_qos_2_reach_thousands_of_groups_once(w):
     worker.nothing()
 
 
+@slow("needs much processor time")
 def test_qos_2_for_thousands_of_groups_waits_at_the_gate(w):
     """Up to some hundred messages are stored before the first PUBREC. Without a disk, their rows would count."""
     n, _ = metrics_node(w, 'memory_max = "32M";\n', data=True)
@@ -669,6 +673,7 @@ def test_qos_2_for_thousands_of_groups_waits_at_the_gate(w):
         assert_served(n.port)
 
 
+@slow("needs much processor time")
 def test_wills_that_have_waited_arrive_once(w):
     """So little memory makes each will wait for the one before."""
     n, _ = metrics_node(w, 'memory_max = "2M";\n')

@@ -217,6 +217,7 @@ def test_publisher_waits_for_its_only_receiver(w):
         assert s.message() == (t, str(i))
 
 
+@slow("needs much processor time")
 def test_retained_messages_wait_for_a_slow_subscriber(w):
     """Many more messages than any queue holds, for a client that does not read at first: none is missing, and few are
     queued."""

@@ -3,6 +3,7 @@ SPDX-License-Identifier: Apache-2.0"""
 import struct
 
 from api import api_node
+from case_runner import slow
 from clients import PERSISTENT, connected, subscribed
 from clusters import wait_three_voters
 from groups import each_group
@@ -40,6 +41,7 @@ def hung_member(node, flt, qos=1, window=10, **options):
     return c
 
 
+@slow("needs much processor time")
 def test_long_queue_survives_a_restart(w):
     """It has more messages than there are packet identifiers."""
     node, t, cid, count = w.node(data=True).start(), topic("long"), unique_id(), 70000

@@ -155,6 +155,7 @@ def test_clients_that_acknowledge_nothing_stop_beyond_the_stored_bytes(w):
     retry(lambda: assert_equal(publisher.publish("commands", "x" * 60000, 1), 0))
 
 
+@slow("needs much processor time")
 def test_clients_that_acknowledge_continue_far_beyond_a_lowered_limit(w):
     n, = two_tenants(w)
     for number in range(100):
