@@ -129,6 +129,8 @@ bool directory_has_majority(const struct directory_loop *d);
 
 /* May other nodes have admitted clients of this loop, as it recently hung or had no majority? */
 bool directory_was_absent(const struct directory_loop *d);
+/* The same for a client that has connected at this time. An absence before it does not concern that client. */
+bool directory_was_absent_since(const struct directory_loop *d, usec_t since);
 
 /* Tells whether this node has lost a link, but claims of its clients still reach it through a third
  * node. */

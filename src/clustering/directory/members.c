@@ -223,6 +223,18 @@ bool directory_was_absent(const struct directory_loop *d)
     return d->is_minority || !directory_acts_as_registrar(d);
 }
 
+bool directory_was_absent_since(const struct directory_loop *d, usec_t since)
+{
+    if (likely(!directory_was_absent(d)))
+        return false;
+
+    for (unsigned i = 0; !d->is_minority && i < DIRECTORY_AVOID_MAX; i++) {
+        if (uuid_eq(&d->avoid[i].node, &d->directory->conf.node))
+            return d->avoid[i].until >= usec_add(since, CONTACT_GOSSIP_USEC);
+    }
+    return true;
+}
+
 bool directory_is_relayed(const struct directory_loop *d)
 {
     const struct cluster_view *s = directory_cluster_view(d);

@@ -39,7 +39,7 @@ static uint64_t yields_after_of(const struct broker_waiting *w)
     struct broker_loop *l = w->loop;
     if (!w->conn)
         return w->done.alive_hlc;
-    if (w->qos == 0 || !directory_was_absent(stores_directory(l->stores)))
+    if (w->qos == 0 || !directory_was_absent_since(stores_directory(l->stores), w->conn->opened_at))
         return 0;
 
     bool has_hung;

@@ -6,6 +6,7 @@
 #include "cluster/link.h"
 #include "cluster/traffic.h"
 #include "directory/directory_priv.h"
+#include "net/clock.h"
 #include "unit/clustering/directory/register.h"
 #include "unit/clustering/directory/suites.h"
 
@@ -692,6 +693,10 @@ START_TEST(stall_of_one_loop_makes_all_loops_avoid_its_node)
     ck_assert(!accepts_claim(1));
     ck_assert_uint_eq(avoid_count[1], LOOPS);
     ck_assert_uint_eq(avoid_count[2], LOOPS);
+
+    /* A client that connects after the stall cannot have moved during it. */
+    ck_assert(directory_was_absent_since(d, d->last_run_at - 1));
+    ck_assert(!directory_was_absent_since(d, net_clock_now() + 1));
 }
 END_TEST
 

@@ -405,9 +405,9 @@ uint64_t directory_claim_number(struct directory_loop *d, uint64_t conn_id, uint
     return above + conn_id;
 }
 
-bool directory_was_absent(const struct directory_loop *d)
+bool directory_was_absent_since(const struct directory_loop *d, usec_t since)
 {
-    (void)d;
+    (void)d, (void)since;
     return false;
 }
 
