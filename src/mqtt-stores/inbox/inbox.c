@@ -162,6 +162,7 @@ static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, struct str f
         [INBOX_K_WILL_DONE] = inbox_apply_will_done,
         [INBOX_K_UNBIND] = inbox_apply_unbind,
         [INBOX_K_INBOUND_ROUTED] = inbox_apply_inbound_routed,
+        [INBOX_K_RESERVE] = inbox_apply_reserve,
     };
     if (kind == INBOX_K_INSERT)
         inbox_apply_insert(st);

@@ -361,6 +361,11 @@ struct inbox_packet {
 };
 void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
                            const struct inbox_packet *packet);
+/* Gives the next PUBLISH with this packet identifier its exchange in advance; needs format 7. First withdraws
+ * the reservation `unused_exchange` of this attach, if no PUBLISH has taken it. Either may be 0.
+ * reply.exchange is 0 if the identifier is in use, or if the last reserved exchange of this attach has not ended. */
+void inbox_command_reserve(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id,
+                           uint64_t unused_exchange);
 /* Marks exchanges as routed; needs format 7. inbox_exchanges_add builds their list. */
 void inbox_command_inbound_routed(struct buf *out, const struct inbox_ref *ref,
                                   struct str exchanges);
@@ -406,7 +411,7 @@ struct inbox_reply {
     uint64_t qos0_acked;
     uint64_t qos0_next;
     uint64_t sent;           /* attach: the value of the last detach; 0: unknown */
-    uint64_t exchange;       /* receive */
+    uint64_t exchange;       /* receive, reserve */
     bool is_routed;          /* receive: an earlier connection has routed the message */
     uint64_t claim, counter; /* receive, if is_present: those of the first command */
     /* attach: all connections since this time have ended with inbox_detach.is_settled; 0: unknown */

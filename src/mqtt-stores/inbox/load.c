@@ -93,6 +93,8 @@ static void load_inbound(struct inbox_session *s, const struct row_key *r, struc
         inbox_inbound_put(inbox_live_ensure(s), codec_cursor_u16(&c), exchange);
     inbox_assigned_set(&inbound->assigned, f.assigned);
     inbound->is_routed = (f.flags & INBOX_FLAG_ROUTED) != 0;
+    inbound->is_unused = (f.flags & INBOX_FLAG_UNUSED) != 0;
+    inbound->reserved_by = f.reserved_by;
     inbound->claim = f.claim;
     inbound->counter = f.counter;
     inbound->content = (uint32_t)f.content;

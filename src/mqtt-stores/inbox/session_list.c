@@ -33,8 +33,7 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s, bool omits_fi
     inbox_put_u64(v, INBOX_TAG(state_record, expiry_sec), s->expiry_sec);
     inbox_put_u64(v, INBOX_TAG(state_record, limit), s->limit);
     inbox_put_u64(v, INBOX_TAG(state_record, sub_count), s->sub_count);
-    inbox_put_u64(v, INBOX_TAG(state_record, received_count),
-                  s->live != NULL ? s->live->inbound_count : 0);
+    inbox_put_u64(v, INBOX_TAG(state_record, received_count), inbox_inbound_open_count(s));
     inbox_put_u64(v, INBOX_TAG(state_record, has_will), s->will != NULL);
     inbox_put_u64(v, INBOX_TAG(state_record, qos0_drop_oldest), s->qos0_drop_oldest);
     inbox_put_u64(v, INBOX_TAG(state_record, is_bound), s->is_bound);

@@ -507,6 +507,7 @@ struct stores_exchange {
     enum outcome outcome;
     uint64_t exchange;
     uint64_t floor;
+    uint64_t reserved_by;        /* the attach_seq of stores_qos2_reserve; 0: it was not reserved */
     bool is_routed;              /* see stores_qos2_note_routed */
     struct stores_writer writer; /* of the first PUBLISH, if this is a repeated retained one */
     /* A view for the callback; empty unless an earlier release began the exchange. */
@@ -524,6 +525,10 @@ struct stores_packet {
 typedef void stores_exchange_cb(void *arg, const struct stores_exchange *x);
 void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,
                          const struct stores_packet *packet, uint64_t cancel_group,
+                         stores_exchange_cb *cb, void *arg);
+/* See inbox_command_reserve. Needs FORMAT_CAN_RESERVED_EXCHANGES. cb may be NULL. */
+void stores_qos2_reserve(struct stores_client *c, const struct stores_session *s,
+                         const struct stores_packet *packet, uint64_t unused_exchange,
                          stores_exchange_cb *cb, void *arg);
 /* All receivers have the messages of these exchanges, so a repeated PUBLISH must go nowhere. Does nothing in
  * format 6. */

@@ -5,8 +5,8 @@ from api import with_api
 from clients import PERSISTENT, assert_delivered, connected, subscribed
 from clusters import wait_replicated
 from disks import HANGS, delay_disk, store_metric, with_adjustable_disk
-from mqtt import PUBLISH, PUBREC, SUBACK, SUBSCRIBE, text
-from waiting import until
+from mqtt import PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, text
+from waiting import retry, until
 
 NO_SUBSCRIBERS = 0x10
 
@@ -103,22 +103,47 @@ def test_repeated_subscription_writes_nothing_and_still_gets_its_retained_messag
         device.disconnect(wait=True)
 
 
-def test_message_of_qos2_waits_for_its_packet_identifier(w):
-    """Paho for Go repeats messages in the order of a hash table. A node that routed a message before the inbox of its
-    publisher has the packet identifier could not recognise it after a crash."""
-    nodes = three_nodes(w)
-    meter, display = connected(nodes[0], "meter", **PERSISTENT), subscribed(nodes[0], "reading", 0)
-    meter.publish("reading", "first", 2)
-    assert display.message() == ("reading", "first")
+def publish_while_disks_hang(nodes, step):
+    """A meter sends readings until its node knows the step of its identifiers. Returns it with its open identifier."""
+    meter, display = connected(nodes[0], "meter", **PERSISTENT), subscribed(nodes[1], "reading", 2)
+    ids = [(65533 + step * i) % 65535 + 1 for i in range(5)]
+    for pid in ids[:-1]:
+        meter.publish("reading", "usual", 2, pid=pid)
+        assert display.message() == ("reading", "usual")
 
-    before = commands(nodes[:1])
     for n in nodes:
         delay_disk(n, "sync", HANGS)
-    meter.publish("reading", "second", 2, wait=False)
-    until(lambda: commands(nodes[:1]) > before)
-    display.nothing()
+    meter.publish("reading", "early", 2, pid=ids[-1], wait=False)
+    assert display.message() == ("reading", "early")
+    meter.nothing()
+    return meter, display, ids[-1]
 
-    for n in nodes:
+
+def test_qos2_of_a_client_that_waits_is_routed_while_its_packet_identifier_is_stored(w):
+    nodes = three_nodes(w)
+    for step in (1, 0, 2):
+        meter, display, pid = publish_while_disks_hang(nodes, step)
+        for n in nodes:
+            delay_disk(n, "sync", 0)
+        assert meter.expect(PUBREC).pid == pid
+        meter.send(PUBREL, 2, struct.pack(">H", pid))
+        meter.expect(PUBCOMP)
+        meter.disconnect(wait=True)
+        display.disconnect(wait=True)
+
+
+def test_qos2_that_was_routed_early_may_be_repeated_behind_other_messages(w):
+    """Paho for Go repeats messages in the order of a hash table, and beside new ones."""
+    nodes = three_nodes(w)
+    _, display, pid = publish_while_disks_hang(nodes, step=1)
+    nodes[0].kill()
+    for n in nodes[1:]:
         delay_disk(n, "sync", 0)
-    assert meter.expect(PUBREC).reason == 0
-    assert display.message() == ("reading", "second")
+
+    meter = retry(lambda: connected(nodes[2], "meter", **PERSISTENT))
+    for other in range(100, 120):
+        meter.publish("reading", "other", 2, pid=other, dup=True)
+        assert display.message() == ("reading", "other")
+    meter.publish("reading", "early", 2, pid=pid, dup=True)
+    meter.publish("reading", "last", 2, pid=pid)
+    assert display.message() == ("reading", "last")

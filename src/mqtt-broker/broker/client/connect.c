@@ -171,7 +171,7 @@ void broker_connect_detach(struct broker_conn *c)
     if (!c->client.is_will_delayed)
         d.ended_at = c->closed != NULL ? c->closed->at : broker_loop_now(c->loop);
 
-    broker_exchange_flush(c);
+    broker_exchange_flush(c, patience);
     broker_conn_ref(c);
     stores_detach(c->loop->stores, &s, &d, detach_done, c);
     broker_undelivered_return(c, may_have_lost_session(c));

@@ -82,12 +82,8 @@ static void conn_release(struct broker_conn *c, uint16_t packet_id)
 {
     struct broker_release *r = mem_new(sizeof(*r));
     *r = (struct broker_release){c, packet_id};
-    broker_exchange_release(c, packet_id);
-    struct stores_session s = broker_inbox_of(c);
     broker_conn_ref(c);
-    struct stores_packet packet = {.id = packet_id,
-                                   .patience = broker_admission_release_patience(c)};
-    stores_qos2_release(c->loop->stores, &s, &packet, conn_release_done, r);
+    broker_exchange_release(c, packet_id, conn_release_done, r);
 }
 
 /* A publish that was routed at once. The session learns the result after its other effects. */

@@ -16,6 +16,7 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/queue_priv.h"
+#include "broker/publish/reservation_priv.h"
 #include "broker/publish/retain_write_priv.h"
 #include "net/pace.h"
 
@@ -99,7 +100,7 @@ static struct broker_unreleased *unreleased_of(const struct broker_conn *c)
 }
 
 /* Clients release in the order of the PUBRECs, so the search usually ends at once. */
-void broker_exchange_release(struct broker_conn *c, uint16_t packet_id)
+static void unreleased_remove(struct broker_conn *c, uint16_t packet_id)
 {
     struct broker_unreleased *u = unreleased_of(c);
     if (!u)
@@ -117,8 +118,23 @@ void broker_exchange_release(struct broker_conn *c, uint16_t packet_id)
         unreleased_free(u);
 }
 
-void broker_exchange_flush(struct broker_conn *c)
+void broker_exchange_release(struct broker_conn *c, uint16_t packet_id, stores_done *done,
+                             void *arg)
 {
+    struct stores_session s = broker_inbox_of(c);
+    struct stores_packet packet = {.id = packet_id,
+                                   .patience = broker_admission_release_patience(c)};
+    unreleased_remove(c, packet_id);
+    stores_qos2_release(c->loop->stores, &s, &packet, done, arg);
+
+    if (unreleased_of(c) == NULL && c->packets_in_progress == 0)
+        broker_reservation_renew(c, packet.patience);
+}
+
+void broker_exchange_flush(struct broker_conn *c, usec_t patience)
+{
+    broker_reservation_withdraw(c, patience);
+
     struct broker_unreleased *u = unreleased_of(c);
     if (u)
         (void)note_routed(u, u->end, /*patience=*/0);
@@ -167,7 +183,9 @@ static void on_received(void *arg, const struct stores_exchange *exchange)
     if (unlikely(exchange->assigned.n > 0))
         w->assigned = str_dup(exchange->assigned);
 
-    if (outcome == OUTCOME_OK) { /* nothing else refers to this copy yet */
+    if (outcome == OUTCOME_OK && exchange->reserved_by != 0) {
+        broker_reservation_identify(w);
+    } else if (outcome == OUTCOME_OK) { /* nothing else refers to this copy yet */
         w->msg->exchange = exchange->exchange;
         w->msg->incarnation = broker_inbox_of(w->conn).incarnation;
     } else if (outcome == OUTCOME_E_CONFLICT || outcome == OUTCOME_E_NO_SESSION) {
@@ -183,6 +201,24 @@ static void on_received(void *arg, const struct stores_exchange *exchange)
     broker_queue_meet(w, BROKER_NEED_EXCHANGE);
 }
 
+/* Receivers may have the message already. Without a PUBREC, the client repeats it under the same reservation. */
+static void on_reserved_received(void *arg, const struct stores_exchange *exchange)
+{
+    struct broker_waiting *w = arg;
+    if (exchange->outcome == OUTCOME_OK && exchange->exchange == w->exchange.exchange) {
+        broker_delivery_end(w, BROKER_OK);
+        return;
+    }
+
+    w->exchange.outcome = OUTCOME_E_UNKNOWN;
+    w->may_be_delivered = true;
+    if (w->publisher != NULL)
+        broker_queue_refuse(w, BROKER_E_UNAVAILABLE);
+    if (w->conn->is_open)
+        broker_conn_kick_for_store(w->conn);
+    broker_delivery_end(w, BROKER_E_UNAVAILABLE);
+}
+
 void broker_exchange_begin(struct broker_waiting *w, uint16_t packet_id)
 {
     struct stores_session s = broker_inbox_of(w->conn);
@@ -192,8 +228,17 @@ void broker_exchange_begin(struct broker_waiting *w, uint16_t packet_id)
         packet.writer = broker_retain_writer_of(w);
 
     w->packet_id = packet_id;
-    w->needs |= BROKER_NEED_EXCHANGE;
-    stores_qos2_receive(w->loop->stores, &s, &packet, w->conn->conn_id, on_received, w);
+    bool is_alone = unreleased_of(w->conn) == NULL && w->conn->packets_in_progress == 1;
+    bool is_reserved = broker_reservation_take(w, is_alone);
+    if (is_reserved) {
+        broker_reservation_identify(w);
+        w->deliveries_left++;
+    } else {
+        w->needs |= BROKER_NEED_EXCHANGE;
+    }
+
+    stores_qos2_receive(w->loop->stores, &s, &packet, w->conn->conn_id,
+                        is_reserved ? on_reserved_received : on_received, w);
 }
 
 struct refusal {

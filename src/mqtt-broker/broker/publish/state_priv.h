@@ -21,6 +21,14 @@ struct broker_top_state {
     } busy[2]; /* two earlier readings of net_busy_usec, the older one first */
 };
 
+/* The packet identifiers of a client's QoS 2, and the exchange for the next one (reservation.c). */
+struct broker_reservation {
+    uint64_t exchange;  /* 0: none, or the inbox has not answered yet */
+    uint16_t packet_id; /* for which it was requested; 0: none */
+    uint16_t last_id, step;
+    bool is_regular; /* the last message was alone, and had the expected identifier */
+};
+
 /* A connection, or one message without a connection, with the queue of its waiting messages (queue.c). */
 struct broker_publisher {
     struct broker_loop *loop;
@@ -42,6 +50,7 @@ struct broker_publisher {
     struct list room_waits; /* of its messages at full queues (room.c) */
     size_t ahead_bytes;     /* of the payloads that are on their way (ahead.c) */
     struct broker_unreleased *unreleased; /* exchange.c; NULL: none */
+    struct broker_reservation reservation;
 };
 
 /* Tells whether the publishes of a loop come from more than one waiting client. */

@@ -39,6 +39,7 @@ enum inbox_flag {
     INBOX_FLAG_CAUGHT_UP = 1 << 26,
     INBOX_FLAG_SKIPS_QOS0 = 1 << 27,
     INBOX_FLAG_SETTLED = 1 << 28,
+    INBOX_FLAG_UNUSED = 1 << 29,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */
@@ -88,6 +89,7 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_UNBIND,
                   INBOX_K_Q_ENDED,
                   INBOX_K_INBOUND_ROUTED,
+                  INBOX_K_RESERVE,
 };
 #define INBOX_VERSION 1
 

@@ -334,6 +334,15 @@ void inbox_command_receive(struct buf *out, const struct inbox_ref *ref,
     inbox_put_u64(out, INBOX_TAG(packet_command, content), packet->content);
 }
 
+void inbox_command_reserve(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id,
+                           uint64_t unused_exchange)
+{
+    command_begin(out, INBOX_K_RESERVE);
+    inbox_put_ref(out, ref);
+    inbox_put_u64(out, INBOX_TAG(reserve_command, packet_id), packet_id);
+    inbox_put_u64(out, INBOX_TAG(reserve_command, exchange), unused_exchange);
+}
+
 void inbox_exchanges_add(struct buf *list, uint16_t packet_id, uint64_t exchange)
 {
     buf_put_u16(list, packet_id);

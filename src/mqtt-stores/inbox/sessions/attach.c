@@ -128,8 +128,11 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     }
     codec_record_close(reply, opened);
     opened = codec_record_open(reply, INBOX_TAG(reply_record, received));
-    for (size_t i = 0; i < s->live->inbound_count; i++)
-        inbox_exchanges_add(reply, s->live->inbound[i].packet_id, s->live->inbound[i].exchange);
+    for (size_t i = 0; i < s->live->inbound_count; i++) {
+        const struct inbox_inbound *inbound = &s->live->inbound[i];
+        if (!inbound->is_unused)
+            inbox_exchanges_add(reply, inbound->packet_id, inbound->exchange);
+    }
     codec_record_close(reply, opened);
 }
 

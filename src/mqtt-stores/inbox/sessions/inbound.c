@@ -1,5 +1,12 @@
 /* The QoS 2 exchanges in which the client of a session is the publisher.
- * SPDX-License-Identifier: Apache-2.0 */
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * An owner may reserve the exchange for a packet identifier, and then route that message before its receive
+ * is applied (broker/publish/reservation.c). If the owner dies, the reservation stays for the repetition.
+ *
+ * 1. An attach has at most one reserved exchange, used or not. So each is higher than those that have ended.
+ * 2. Only the attach that has made a reservation withdraws it.
+ * 3. Reserved exchanges do not count for the floor. */
 #include "base/mem.h"
 #include "inbox/sessions/session_priv.h"
 
@@ -8,10 +15,19 @@ uint64_t inbox_inbound_floor(const struct inbox_session *s)
 {
     uint64_t floor = s->exchange_next;
     for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++) {
-        if (s->live->inbound[i].exchange < floor)
-            floor = s->live->inbound[i].exchange;
+        const struct inbox_inbound *inbound = &s->live->inbound[i];
+        if (inbound->exchange < floor && inbound->reserved_by == 0)
+            floor = inbound->exchange;
     }
     return floor;
+}
+
+size_t inbox_inbound_open_count(const struct inbox_session *s)
+{
+    size_t count = 0;
+    for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++)
+        count += !s->live->inbound[i].is_unused;
+    return count;
 }
 
 struct inbox_inbound *inbox_inbound_put(struct inbox_live *l, uint16_t packet_id, uint64_t exchange)
@@ -48,7 +64,10 @@ void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session 
     inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), inbound->exchange);
     inbox_put_str(v, INBOX_TAG(inbound_row, assigned),
                   str_view(inbound->assigned.p, inbound->assigned.n));
-    inbox_put_u64(v, INBOX_TAG(inbound_row, flags), inbound->is_routed ? INBOX_FLAG_ROUTED : 0u);
+    inbox_put_u64(v, INBOX_TAG(inbound_row, flags),
+                  (inbound->is_routed ? INBOX_FLAG_ROUTED : 0u) |
+                      (inbound->is_unused ? INBOX_FLAG_UNUSED : 0u));
+    inbox_put_u64(v, INBOX_TAG(inbound_row, reserved_by), inbound->reserved_by);
     inbox_put_u64(v, INBOX_TAG(inbound_row, claim), inbound->claim);
     inbox_put_u64(v, INBOX_TAG(inbound_row, counter), inbound->counter);
     inbox_put_u64(v, INBOX_TAG(inbound_row, content), inbound->content);
@@ -77,12 +96,18 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
         return;
     }
     struct inbox_inbound *inbound = inbound_find(s, packet_id);
-    bool is_present = inbound != NULL && !is_other_message(inbound, &f);
+    bool is_present = inbound != NULL && !inbound->is_unused && !is_other_message(inbound, &f);
     if (!is_present) {
         if (inbound == NULL)
             inbound = inbox_inbound_put(inbox_live_ensure(s), (uint16_t)packet_id, /*exchange=*/0);
+        if (!inbound->is_unused) {
+            inbound->exchange = s->exchange_next++;
+            inbound->reserved_by = 0;
+        }
+
         mem_free(inbound->assigned.p);
-        *inbound = (struct inbox_inbound){.exchange = s->exchange_next++,
+        *inbound = (struct inbox_inbound){.exchange = inbound->exchange,
+                                          .reserved_by = inbound->reserved_by,
                                           .claim = f.claim,
                                           .counter = f.counter,
                                           .content = (uint32_t)f.content,
@@ -99,6 +124,7 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
         inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, counter), inbound->counter);
     }
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, exchange), inbound->exchange);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, attach_seq), inbound->reserved_by);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
     inbox_put_str(&st->out->reply, INBOX_TAG(reply_record, assigned),
                   str_view(inbound->assigned.p, inbound->assigned.n));
@@ -129,6 +155,69 @@ void inbox_apply_inbound_routed(struct inbox_apply_ctx *st, struct str fields)
     inbox_reply_outcome(st, INBOX_OK);
 }
 
+static void inbound_del(struct inbox_apply_ctx *st, struct inbox_session *s,
+                        struct inbox_inbound *inbound)
+{
+    range_out_del(st->out, inbound_key(st, s, inbound->packet_id));
+
+    /* no other row contains the next exchange number any more */
+    if (inbound->exchange + 1 == s->exchange_next) {
+        struct buf *v = &st->m->value;
+        v->n = 0;
+        codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+        inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), s->exchange_next);
+        range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_EXCHANGE), buf_str(v));
+    }
+
+    mem_free(inbound->assigned.p);
+    struct inbox_live *l = s->live;
+    size_t following_count = (size_t)(l->inbound + l->inbound_count - (inbound + 1));
+    memmove(inbound, inbound + 1, following_count * sizeof *inbound);
+    l->inbound_count--;
+    inbox_live_free_if_empty(st->m, s);
+}
+
+static struct inbox_inbound *reserved_find(const struct inbox_session *s)
+{
+    for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++) {
+        if (s->live->inbound[i].reserved_by == s->attach_seq)
+            return &s->live->inbound[i];
+    }
+    return NULL;
+}
+
+/* A command can be applied twice, and late. It then names an exchange that has gone, so it withdraws no later
+ * reservation. */
+void inbox_apply_reserve(struct inbox_apply_ctx *st, struct str fields)
+{
+    const struct inbox_reserve_command f = inbox_reserve_command_of(fields);
+    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
+    if (s == NULL)
+        return;
+    if (f.packet_id > UINT16_MAX) {
+        inbox_reply_outcome(st, INBOX_E_INVALID);
+        return;
+    }
+
+    struct inbox_inbound *reserved = reserved_find(s);
+    if (reserved != NULL && reserved->is_unused && reserved->exchange == f.exchange) {
+        inbound_del(st, s, reserved);
+        reserved = NULL;
+    }
+
+    if (reserved == NULL && f.packet_id != 0 && inbound_find(s, f.packet_id) == NULL) {
+        reserved =
+            inbox_inbound_put(inbox_live_ensure(s), (uint16_t)f.packet_id, s->exchange_next++);
+        reserved->reserved_by = s->attach_seq;
+        reserved->is_unused = true;
+        inbox_inbound_write(st, s, reserved);
+    }
+
+    inbox_reply_outcome(st, INBOX_OK);
+    if (reserved != NULL && reserved->is_unused && reserved->packet_id == f.packet_id)
+        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, exchange), reserved->exchange);
+}
+
 /* Ends an inbound QoS 2 exchange after its PUBREL. An unknown packet identifier is no error. */
 void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields)
 {
@@ -137,24 +226,10 @@ void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields)
     if (s == NULL)
         return;
     struct inbox_inbound *inbound = inbound_find(s, f.packet_id);
-    bool is_present = inbound != NULL;
-    if (is_present) {
-        range_out_del(st->out, inbound_key(st, s, inbound->packet_id));
-        /* no other row contains the next exchange number any more */
-        if (inbound->exchange + 1 == s->exchange_next) {
-            struct buf *v = &st->m->value;
-            v->n = 0;
-            codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-            inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), s->exchange_next);
-            range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_EXCHANGE), buf_str(v));
-        }
-        mem_free(inbound->assigned.p);
-        struct inbox_live *l = s->live;
-        size_t following_count = (size_t)(l->inbound + l->inbound_count - (inbound + 1));
-        memmove(inbound, inbound + 1, following_count * sizeof *inbound);
-        l->inbound_count--;
-        inbox_live_free_if_empty(st->m, s);
-    }
+    bool is_present = inbound != NULL && !inbound->is_unused;
+    if (is_present)
+        inbound_del(st, s, inbound);
+
     inbox_reply_outcome(st, INBOX_OK);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, flags),
                   is_present ? INBOX_FLAG_PRESENT : 0u);

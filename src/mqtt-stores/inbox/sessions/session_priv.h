@@ -8,13 +8,15 @@
 #define INBOX_EXCHANGES_PER_MS 1024u
 #define INBOX_ORPHAN_SLOTS 4096 /* few suffice: an owner rarely still waits for its attach reply */
 
-/* A QoS 2 message from the client whose PUBREL has not arrived. */
+/* A QoS 2 message from the client whose PUBREL has not arrived, or the reservation for one. */
 struct inbox_inbound {
     uint64_t exchange;
+    uint64_t reserved_by;    /* the attach_seq of inbox_command_reserve; 0: it was not reserved */
     uint64_t claim, counter; /* these three: as in struct inbox_packet */
     uint32_t content;
     uint16_t packet_id;
     bool is_routed; /* all receivers have the message */
+    bool is_unused; /* reserved, and the inbox knows of no PUBLISH; receivers may have one */
     struct inbox_assigned assigned;
 };
 
@@ -106,12 +108,14 @@ void inbox_apply_will_done(struct inbox_apply_ctx *st, struct str fields);
 /* inbound.c */
 void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields);
 void inbox_apply_inbound_routed(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_reserve(struct inbox_apply_ctx *st, struct str fields);
 void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields);
 struct inbox_inbound *inbox_inbound_put(struct inbox_live *l, uint16_t packet_id,
                                         uint64_t exchange);
 void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
                          const struct inbox_inbound *inbound);
 uint64_t inbox_inbound_floor(const struct inbox_session *s);
+size_t inbox_inbound_open_count(const struct inbox_session *s); /* without unused reservations */
 
 /* presence.c */
 void inbox_presence_begin(struct inbox_apply_ctx *st, struct inbox_session *s, struct str presence);

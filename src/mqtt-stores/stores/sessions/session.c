@@ -337,13 +337,15 @@ static void finish_receive(struct session_op *request, enum outcome outcome,
     struct stores_exchange e = {.outcome = outcome,
                                 .exchange = r->exchange,
                                 .floor = r->floor,
+                                .reserved_by = r->attach_seq,
                                 .is_routed = r->is_routed,
                                 .writer = {r->claim, r->counter},
                                 .assigned = r->assigned};
     stores_exchange_cb *cb = request->exchange_cb;
     void *arg = request->arg;
     session_op_free(request);
-    cb(arg, &e);
+    if (cb != NULL)
+        cb(arg, &e);
 }
 
 /* Stores the packet identifier of an inbound QoS 2 PUBLISH until its PUBREL. */
@@ -365,6 +367,19 @@ void stores_qos2_receive(struct stores_client *c, const struct stores_session *s
         stored.content = packet->content;
     }
     inbox_command_receive(&request->op.bytes, &ref, &stored);
+    stores_op_send(&request->op);
+}
+
+void stores_qos2_reserve(struct stores_client *c, const struct stores_session *s,
+                         const struct stores_packet *packet, uint64_t unused_exchange,
+                         stores_exchange_cb *cb, void *arg)
+{
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_receive);
+    struct inbox_ref ref = ref_of(s);
+    request->exchange_cb = cb;
+    request->arg = arg;
+    request->op.patience = packet->patience;
+    inbox_command_reserve(&request->op.bytes, &ref, packet->id, unused_exchange);
     stores_op_send(&request->op);
 }
 

@@ -456,7 +456,7 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
     call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
-/* These three need format 7, which these stores do not have. */
+/* These four need format 7, which these stores do not have. */
 void stores_local_route_add(struct stores_client *c, const struct stores_route *r,
                             stores_done *done, void *arg)
 {
@@ -467,6 +467,14 @@ void stores_local_route_add(struct stores_client *c, const struct stores_route *
 void stores_local_route_del(struct stores_client *c, const struct stores_route *r)
 {
     (void)c, (void)r;
+    abort();
+}
+
+void stores_qos2_reserve(struct stores_client *c, const struct stores_session *s,
+                         const struct stores_packet *packet, uint64_t unused_exchange,
+                         stores_exchange_cb *cb, void *arg)
+{
+    (void)c, (void)s, (void)packet, (void)unused_exchange, (void)cb, (void)arg;
     abort();
 }
 
