@@ -234,7 +234,11 @@ static void route_added(struct addition *a)
         if (dist_filter_host_set(entry, NULL, f))
             f = mem_free(f);
     }
-    if (!f) { /* The route was removed in the meantime: add it again. */
+
+    /* A late removal has taken the entry out of the index. The next addition may be covered by a wide route
+     * although this one was not, or the other way round, so this one is undone first. */
+    if (!f) {
+        broker_wide_del(a->home, a->tenant, a->text);
         route_add(a);
         return;
     }

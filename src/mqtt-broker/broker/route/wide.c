@@ -309,11 +309,6 @@ void broker_wide_add(struct broker_loop *home, struct broker_tenant *tenant, str
                      stores_done *done, void *arg)
 {
     struct name name = name_of(home->broker, tenant, filter);
-
-    /* A late removal of an earlier route has taken the entry of this filter out of the index. */
-    if (find(&home->route.wide.covered, &name) != NULL)
-        broker_wide_del(home, tenant, filter);
-
     struct wide_route *w = may_cover(home, &name) ? wide_for(home, &name) : NULL;
     if (w == NULL) {
         struct stores_route r = route_of(&name);
