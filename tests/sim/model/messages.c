@@ -30,8 +30,12 @@ bool may_be_late(const struct model *m, const struct message *msg)
     if (is_will(msg) || is_acknowledged_there || c->ended_at == USEC_NEVER)
         return false;
 
-    /* The node may fail while it still works on the packets of a connection that has ended. */
-    usec_t until = c->next ? usec_min(c->next->accepted_at, c->next->ended_at) : c->ended_at;
+    /* The node may fail while it still works on the packets of a connection that has ended. Only a CONNACK
+     * shows the end of that, not an attempt that the client has given up. */
+    const struct connection *next = c->next;
+    while (next && next->next && next->accepted_at == USEC_NEVER)
+        next = next->next;
+    usec_t until = next ? usec_min(next->accepted_at, next->ended_at) : c->ended_at;
     return is_concerned(m, c->connect->node,
                         (struct span){msg->line->at, usec_max(until, c->ended_at)});
 }
