@@ -8,6 +8,7 @@
  * Invariant: the target of a seek is greater than the current topic, so the search ends. */
 #include "retain/rows/retain_priv.h"
 
+#include "base/usec.h"
 #include "codec/topic.h"
 
 enum verdict { VERDICT_MATCH, VERDICT_NEXT, VERDICT_SEEK, VERDICT_END };
@@ -90,6 +91,7 @@ void retain_match(const struct retain_machine *m, const struct retain_page *p,
 {
     struct buf key = {0}, seek_key = {0};
     uint32_t messages = 0;
+    uint64_t cleared_version = 0;
     retain_key(&key, p->tenant, p->after.n > 0 ? p->after : p->from);
     if (p->after.n > 0)
         buf_put_u8(&key, 0); /* the first key after it */
@@ -103,6 +105,8 @@ void retain_match(const struct retain_machine *m, const struct retain_page *p,
         enum verdict v = match_or_seek(p->filter, topic, &seek_key);
         if (v == VERDICT_END)
             break;
+        if (v == VERDICT_MATCH && item->tenant == NULL)
+            cleared_version = usec_max(cleared_version, retain_item_version(item));
         if (v == VERDICT_MATCH && item->tenant != NULL &&
             (item->due.position == 0 || item->due.at > p->now_ms)) {
             put_match(item, out_messages);
@@ -120,6 +124,12 @@ void retain_match(const struct retain_machine *m, const struct retain_page *p,
         } else {
             n = n->next[0];
         }
+    }
+
+    if (p->wants_cleared && cleared_version != 0) {
+        buf_put_sized(out_messages, STR(""));
+        buf_put_varint(out_messages, sizeof cleared_version);
+        buf_put_u64(out_messages, cleared_version);
     }
     buf_deinit(&key);
     buf_deinit(&seek_key);

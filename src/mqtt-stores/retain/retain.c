@@ -407,6 +407,8 @@ static int machine_query(void *arg, uint64_t hlc, struct str request, struct buf
             get.topic = f.bytes;
         else if (f.tag == RETAIN_TAG_UNLESS_VERSION)
             get.unless_version = f.u64;
+        else if (f.tag == RETAIN_TAG_WANTS_CLEARED)
+            p.wants_cleared = f.u64 != 0;
         else if (f.tag == RETAIN_TAG_MAX && f.u64 > 0)
             p.message_max = f.u64 < UINT32_MAX ? (uint32_t)f.u64 : UINT32_MAX;
         else if (f.tag == RETAIN_TAG_BYTE_MAX)

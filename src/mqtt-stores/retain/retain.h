@@ -109,6 +109,8 @@ void retain_query_match_from(struct buf *out, struct str topic);
 struct retain_reply {
     struct str after; /* pass this to the next request; empty: this was the last page */
     struct str rest;
+    uint64_t
+        cleared_version; /* behind the last message: the highest of the matching tombstones, or 0 */
     bool is_bad;
 };
 must_use bool retain_reply_begin(struct str reply, struct retain_reply *out);

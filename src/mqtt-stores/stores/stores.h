@@ -634,7 +634,8 @@ struct stores_retained {
     bool is_unchanged;           /* see stores_retain_last_write */
     const struct codec_msg *msg; /* borrowed during the callback */
     size_t msg_count;
-    struct str after; /* for the next page; empty: this was the last one */
+    struct str after;         /* for the next page; empty: this was the last one */
+    uint64_t cleared_version; /* of the latest recent clear among the topics of the page, or 0 */
 };
 typedef void stores_retained_cb(void *arg, const struct stores_retained *r);
 

@@ -5,6 +5,7 @@
  * - Two clients publish the topic at the same moment, and their messages take different ways.
  * - A persistent session has one queue for QoS 0, and one for QoS 1 and 2.
  * - A new subscription reads version 8 from the store, while version 7 is still on its way to it.
+ *   Or it reads nothing, as version 8 has cleared the topic.
  *
  * One order for all would make each publish wait for the previous one of its topic, and dropping the late
  * message would lose it. So it is delivered. But its version is below one that was delivered before, and
@@ -12,6 +13,7 @@
  *
  * 1. The table has the highest version of a topic for each persistent connection, and one for all clean
  *    sessions of the loop. A clean connection has entries of its own only from replays.
+ *    The entry of a connection for the empty topic is the latest clear that its replays have met.
  * 2. A recheck is in by_key, and either in `ready`, in `delayed`, or waiting for an answer.
  * 3. That of a persistent session outlasts the connection: a device may go to sleep right behind its backlog.
  *
@@ -361,6 +363,10 @@ void broker_recheck_note(struct broker_conn *c, const struct codec_msg *msg)
                           .tenant = c->tenant,
                           .conn_id = c->conn_id,
                           .highest_version = c->deliver.highest_version};
+    if (codec_msg_version(msg) < to.highest_version)
+        to.unknown_version = broker_versions_get(&c->loop->deliver.rechecks.versions,
+                                                 key_of(c->loop, c->tenant, c->conn_id, STR("")));
+
     if (!session_is_persistent(c->session)) {
         if (!msg->is_outdated) /* the recheck for all clean sessions corrects that */
             note(&to, msg);
@@ -372,7 +378,7 @@ void broker_recheck_note(struct broker_conn *c, const struct codec_msg *msg)
 
     /* A leader of format 6 would send each device of a fleet its firmware a second time. */
     if (msg->version != 0 || !codec_msg_is_large_part(msg->payload))
-        to.unknown_version = c->deliver.reader->resumed_hlc;
+        to.unknown_version = usec_max(to.unknown_version, c->deliver.reader->resumed_hlc);
     note(&to, msg);
     c->deliver.highest_version = usec_max(c->deliver.highest_version, codec_msg_version(msg));
 }
@@ -387,6 +393,11 @@ void broker_recheck_note_replayed(struct broker_conn *c, const struct codec_msg 
     /* A dashboard may read a million old messages. They count as forgotten from the start. */
     if (version > (known != 0 ? known : versions->forgotten))
         broker_versions_set(versions, key, version);
+}
+
+void broker_recheck_note_cleared(struct broker_conn *c, uint64_t version)
+{
+    broker_recheck_note_replayed(c, &(struct codec_msg){.topic = STR(""), .version = version});
 }
 
 bool broker_recheck_has_later(const struct broker_conn *c, const struct codec_msg *msg)

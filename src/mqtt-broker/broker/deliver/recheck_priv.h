@@ -16,6 +16,9 @@ void broker_recheck_note(struct broker_conn *c, const struct codec_msg *msg);
 /* A new subscription has got the stored message of a topic. */
 void broker_recheck_note_replayed(struct broker_conn *c, const struct codec_msg *msg);
 
+/* A new subscription has not got some topics, as they were cleared, at this version or before. */
+void broker_recheck_note_cleared(struct broker_conn *c, uint64_t version);
+
 /* Tells whether a persistent session is known to have got a later message of the topic on this connection. */
 bool broker_recheck_has_later(const struct broker_conn *c, const struct codec_msg *msg);
 

@@ -552,6 +552,9 @@ static bool deliver_retained(struct broker_retained *r, const struct codec_msg *
 static void deliver_page(struct broker_retained *r, const struct stores_retained *page)
 {
     struct telemetry_metrics *m = broker_loop_metrics(r->conn->loop, r->conn->tenant);
+    if (page->cleared_version != 0)
+        broker_recheck_note_cleared(r->conn, page->cleared_version);
+
     size_t i = 0;
     for (; i < page->msg_count && r->messages_left > 0; i++) {
         const struct codec_msg *msg = &page->msg[i];

@@ -131,6 +131,7 @@ enum { /* tags of fields */
        RETAIN_TAG_CLAIM_MAX,
        RETAIN_TAG_UNLESS_VERSION,
        RETAIN_TAG_FOLLOWS_DUPLICATE,
+       RETAIN_TAG_WANTS_CLEARED,
 };
 
 /* The request for one page of matches. */
@@ -139,6 +140,8 @@ struct retain_page {
     struct str from; /* without `after`: start with this topic */
     uint32_t message_max, byte_max;
     uint64_t now_ms;
+    bool
+        wants_cleared; /* the page may end with retain_reply.cleared_version, under an empty topic */
 };
 
 /* Finds one page of matches. Appends them to out_messages, and the last visited topic to out_after,

@@ -206,6 +206,7 @@ void retain_query_match(struct buf *out, struct str tenant, struct str filter, s
     codec_record_bytes(out, RETAIN_TAG_AFTER, after);
     codec_record_u64(out, RETAIN_TAG_MAX, message_max);
     codec_record_u64(out, RETAIN_TAG_BYTE_MAX, byte_max);
+    codec_record_u64(out, RETAIN_TAG_WANTS_CLEARED, 1);
 }
 
 void retain_query_match_from(struct buf *out, struct str topic)
@@ -229,6 +230,13 @@ bool retain_reply_next(struct retain_reply *r, struct retain_message *out)
     struct codec_cursor c = codec_cursor_of(r->rest);
     struct str topic = codec_cursor_sized(&c), value = codec_cursor_sized(&c);
     r->rest = str_view(c.p, codec_cursor_left(&c));
+    if (!c.bad && topic.n == 0) {
+        struct codec_cursor number = codec_cursor_of(value);
+        r->cleared_version = codec_cursor_u64(&number);
+        r->is_bad = number.bad || r->rest.n > 0;
+        return false;
+    }
+
     bool is_large = value.n == 0;
     *out = (struct retain_message){.payload = STR(""), .props = STR(""), .publisher = STR("")};
     if (c.bad || (!is_large && !retain_value_decode(value, out))) {

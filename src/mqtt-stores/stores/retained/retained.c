@@ -24,6 +24,7 @@ struct match {
     struct str tenant, filter, after;
     uint32_t count_max;
     bool wants_tombstone, is_unchanged;
+    uint64_t cleared_version;
     struct buf *replies; /* one reply per range, kept while large messages are read */
     size_t reply_count, reply_cap;
     struct str next_after; /* start of the next page */
@@ -54,6 +55,7 @@ static void match_end(struct match *match, enum outcome outcome)
     }
     struct stores_retained r = {.outcome = outcome,
                                 .is_unchanged = match->is_unchanged,
+                                .cleared_version = match->cleared_version,
                                 .msg = msg,
                                 .msg_count = outcome == OUTCOME_OK ? match->count : 0,
                                 .after = outcome == OUTCOME_OK ? match->next_after : STR("")};
@@ -233,6 +235,7 @@ static void on_page_reply(struct stores_op *op, enum outcome outcome, const stru
     bool ok = retain_reply_begin(copy_reply(match, kv->bytes), &r);
     while (ok && retain_reply_next(&r, &m))
         add_found(match, &m);
+    match->cleared_version = usec_max(match->cleared_version, r.cleared_version);
     match->next_after = ok ? r.after : STR("");
     if (!ok || r.is_bad) {
         match_end(match, OUTCOME_E_INVALID);
@@ -257,6 +260,8 @@ static void on_exact_reply(struct stores_op *op, enum outcome outcome, const str
             retain_reply_get(copy_reply(match, kv->bytes), stores_time(op->client), &m);
         if (got == RETAIN_GET_FOUND || (got == RETAIN_GET_CLEARED && match->wants_tombstone))
             add_found(match, &m);
+        if (got == RETAIN_GET_CLEARED)
+            match->cleared_version = retain_message_version(&m);
         match->is_unchanged = got == RETAIN_GET_UNCHANGED;
     }
     match_end(match, outcome);

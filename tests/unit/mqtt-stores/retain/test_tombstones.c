@@ -98,6 +98,24 @@ START_TEST(tombstone_is_neither_matched_nor_counted)
 }
 END_TEST
 
+START_TEST(page_names_the_latest_clear_among_its_topics)
+{
+    struct buf request = {0}, reply = {0};
+    struct range_scan scan;
+    struct retain_reply page;
+    struct retain_message m;
+    ck_assert_uint_eq(write_at("a/cleared", "", now), 0);
+    retain_query_match(&request, TENANT, _i == 0 ? STR("a/#") : STR("b/#"), STR(""), 9, 999);
+    ck_assert_int_eq(retain_machine()->query(machine, now, buf_str(&request), &reply, &scan), 0);
+
+    ck_assert(retain_reply_begin(buf_str(&reply), &page));
+    ck_assert(!retain_reply_next(&page, &m) && !page.is_bad);
+    ck_assert_int_eq(page.cleared_version != 0, _i == 0);
+    buf_deinit(&request);
+    buf_deinit(&reply);
+}
+END_TEST
+
 /* The second clock is a day ahead. */
 START_TEST(tombstone_expires)
 {
@@ -180,6 +198,7 @@ Suite *tombstones_suite(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, older_message_does_not_undo_a_clear);
     tcase_add_test(t, tombstone_is_neither_matched_nor_counted);
+    tcase_add_loop_test(t, page_names_the_latest_clear_among_its_topics, 0, 2);
     tcase_add_loop_test(t, only_messages_of_clients_are_items, 0, 3);
     tcase_add_loop_test(t, tombstone_expires, 0, 2);
     tcase_add_test(t, row_of_a_tombstone_is_loaded_and_is_no_message);
