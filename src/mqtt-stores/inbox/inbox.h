@@ -302,6 +302,9 @@ struct inbox_message {
     /* Not 0: a connection of the receiver stores it. A session with a later connection refuses it, as that
      * one may have got later messages or have unsubscribed. Needs format 7. */
     uint64_t by_attach_seq;
+    /* Not 0: a message of QoS 0 that returns behind the detach. In a later log entry than that, the session
+     * refuses it if it would get a higher seq, as later messages have then come between. Needs format 7. */
+    uint64_t qos0_seq_max;
     bool is_unrepeatable;  /* no queue refuses it: it is stored, or dropped and counted */
     bool is_never_dropped; /* each full named queue refuses it */
     bool has_copies; /* a receiver that is listed again gets another copy, which is no duplicate */

@@ -661,6 +661,16 @@ static bool needs_bytes(const struct insert *insert, const struct inbox_session 
     return !insert->has_payload || (s->owner_entry != NULL && may_have_qos0);
 }
 
+/* A connection stores the message for its own session, which has meanwhile got later ones. */
+static bool is_passed(const struct insert *insert, const struct inbox_session *s)
+{
+    const struct inbox_insert_message *f = &insert->fields;
+    if (f->by_attach_seq != s->attach_seq)
+        return true;
+    return f->qos0_seq_max != 0 && s->qos0_next > f->qos0_seq_max &&
+           s->detached_hlc != insert->st->in->hlc;
+}
+
 /* Gives the current message to one session. Returns an enum inbox_outcome. */
 static uint8_t store_for_receiver(struct insert *insert, const struct inbox_receiver *r)
 {
@@ -676,7 +686,7 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
         return INBOX_E_NONE;
     if (is_duplicate(insert, s))
         return INBOX_E_DUPLICATE;
-    if (insert->fields.by_attach_seq != 0 && insert->fields.by_attach_seq != s->attach_seq)
+    if (insert->fields.by_attach_seq != 0 && is_passed(insert, s))
         return INBOX_E_NONE;
     if (inbox_legacy_skips_absent(&insert->fields) && s->owner_entry == NULL)
         return INBOX_E_AWAY;

@@ -440,10 +440,11 @@ struct stores_origin {
     bool has_copies; /* a session may be listed several times, and stores each copy */
     /* Not 0: the receiver's own connection stores it. The session refuses it if it has a later one. */
     uint64_t by_attach_seq;
-    bool is_acknowledged; /* so nobody can repeat it, as with a will */
-    bool is_replay;       /* a retained message for one new subscription; others may get it too */
-    bool is_moved;        /* it comes from another queue, so the disk budget has counted it */
-    bool is_awaited;      /* the owner waits until it has read the message, even an expired one */
+    uint64_t qos0_seq_max; /* as in struct inbox_message */
+    bool is_acknowledged;  /* so nobody can repeat it, as with a will */
+    bool is_replay;        /* a retained message for one new subscription; others may get it too */
+    bool is_moved;         /* it comes from another queue, so the disk budget has counted it */
+    bool is_awaited;       /* the owner waits until it has read the message, even an expired one */
 };
 /* Stores a message in inboxes. OK: all of them have committed it with the durability of the store.
  * msg->incarnation and msg->exchange identify repetitions. */

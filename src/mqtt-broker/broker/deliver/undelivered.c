@@ -5,7 +5,8 @@
  * that still waits in its connection. So these messages are inserted again.
  *
  * The inserts share their log entry with the detach. They are therefore queued, and before any later message.
- * If a failure has let the next connection attach first, they are counted as lost.
+ * If the entry is full and a later message comes between, or if a failure has let the next connection attach
+ * first, they are counted as lost.
  *
  * 1. A connection is in deliver.undelivered of its loop from its first such message until its detach.
  *
@@ -137,7 +138,7 @@ static void on_inserted(void *arg, const struct stores_inserted *r)
     broker_conn_unref(c);
 }
 
-static void insert(struct broker_conn *c, const struct message *m)
+static void insert(struct broker_conn *c, const struct message *m, uint64_t seq)
 {
     /* The queue would take a will or a message of QoS 2 for a repetition. */
     struct codec_msg copy;
@@ -154,7 +155,8 @@ static void insert(struct broker_conn *c, const struct message *m)
     struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant),
                                  .cancel_group = c->conn_id,
                                  .is_acknowledged = true,
-                                 .by_attach_seq = c->deliver.reader->attach_seq};
+                                 .by_attach_seq = c->deliver.reader->attach_seq,
+                                 .qos0_seq_max = seq};
     broker_conn_ref(c);
     stores_insert(c->loop->stores, c->tenant->name.view, &copy, &from, &to, 1, on_inserted, c);
 }
@@ -172,11 +174,13 @@ void broker_undelivered_return(struct broker_conn *c, bool has_lost_session)
     if (u == NULL)
         return;
 
+    const struct broker_inbox_reader *reader = c->deliver.reader;
+    uint64_t seq = usec_max(reader->qos0_next_seq, reader->qos0_known_seq);
     list_each_item (m, &u->messages, const struct message, link) {
         if (has_lost_session)
             record_loss(c, BROKER_LOSS_SESSION_ENDED);
         else
-            insert(c, m);
+            insert(c, m, seq++);
     }
     broker_undelivered_free(c);
 }

@@ -219,6 +219,7 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
     inbox_put_u64(out, INBOX_TAG(insert_message, exchange_bytes_max),
                   m->publisher != 0 ? m->limits.share.exchange_bytes_max : 0);
     inbox_put_u64(out, INBOX_TAG(insert_message, by_attach_seq), m->by_attach_seq);
+    inbox_put_u64(out, INBOX_TAG(insert_message, qos0_seq_max), m->qos0_seq_max);
     inbox_put_u64(out, INBOX_TAG(insert_message, lifetime_ms), m->lifetime_ms);
 
     if (m->payload.origin != 0) {

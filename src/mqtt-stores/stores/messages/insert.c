@@ -102,6 +102,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     };
     if (stores_can(c, FORMAT_CAN_ORDER_BY_NUMBERS)) {
         m.by_attach_seq = from->by_attach_seq;
+        m.qos0_seq_max = from->qos0_seq_max;
         m.is_retained = msg->is_retain;
     }
     m.skips_qos0 = from->limits.skips_qos0 && stores_can(c, FORMAT_CAN_SERVE_FIRMWARE);
