@@ -91,6 +91,14 @@ static const struct cluster_member *next_witness(struct stores_client *c)
 bool stores_witness_confirms_death(struct stores_client *c, const struct cluster_member *m)
 {
     struct stores_witness *w = &c->witness;
+
+    /* A node returns from an isolation, spreads the death of a healthy one, and is the witness of it too. */
+    usec_t heard_at = cluster_link_heard_at(cluster_view_link(view_of(c)), &m->uuid, m->epoch);
+    if (heard_at != 0 && net_loop_now(c->net) < heard_at + CONTACT_TAKEOVER_USEC) {
+        retry_later(c);
+        return false;
+    }
+
     if (net_loop_now(c->net) < w->valid_until) {
         bool is_alive = is_in_answer(w, m);
         if (is_alive)

@@ -19,6 +19,7 @@ static struct stores_client client;
 static cluster_link_handler *handler;
 static struct buf answer;
 static unsigned searches;
+static usec_t heard_at;
 static struct {
     cluster_link_reply_cb *fn; /* NULL: no call waits for its reply */
     void *arg;
@@ -36,6 +37,12 @@ struct cluster_link *cluster_view_link(struct cluster_view *s)
 {
     (void)s;
     return NULL;
+}
+
+usec_t cluster_link_heard_at(const struct cluster_link *l, const struct uuid *peer, uint64_t epoch)
+{
+    (void)l, (void)peer, (void)epoch;
+    return heard_at;
 }
 
 int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
@@ -80,6 +87,7 @@ static void setup(void)
     client = (struct stores_client){.stores = &stores};
     ck_assert_int_eq(net_loop_new(&(struct net_loop_conf){.seed = 1}, &client.net), 0);
     call.fn = NULL;
+    heard_at = 0;
     stores_witness_init(&client, on_change);
 }
 
@@ -133,6 +141,18 @@ START_TEST(living_member_is_not_confirmed_until_it_fails)
     await_search();
     ck_assert(!is_confirmed());
     reply(CLUSTER_ST_SUSPECT, 5);
+    ck_assert(is_confirmed());
+}
+END_TEST
+
+START_TEST(member_that_was_just_heard_is_not_confirmed)
+{
+    ck_assert(!is_confirmed());
+    reply(CLUSTER_ST_DEAD, 5);
+    heard_at = net_loop_now(client.net);
+    ck_assert(!is_confirmed());
+
+    heard_at -= CONTACT_TAKEOVER_USEC;
     ck_assert(is_confirmed());
 }
 END_TEST
@@ -206,6 +226,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, refusal_confirms_nothing);
     tcase_add_test(t, truncated_answer_is_read_to_its_end);
     tcase_add_test(t, last_node_needs_no_witness);
+    tcase_add_test(t, member_that_was_just_heard_is_not_confirmed);
     suite_add_tcase(s, t);
     return s;
 }
