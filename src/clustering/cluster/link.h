@@ -107,6 +107,11 @@ must_use int cluster_link_call(struct cluster_link *l, const struct cluster_call
  * peer has then ended, unless a firewall refuses connections. */
 bool cluster_link_is_refused(const struct cluster_link *l, const struct uuid *peer);
 
+/* Sets the function that learns when a control connection of this loop has broken, and the host of the peer has
+ * then refused a new one. It is called up to three times within 0.1 s. NULL removes it. */
+typedef void cluster_link_refusal_cb(void *arg, const struct uuid *peer);
+void cluster_link_on_refusal(struct cluster_link *l, cluster_link_refusal_cb *cb, void *arg);
+
 /* When this link last received something from this process, also over a connection that has ended.
  * 0: never, or a later process of the peer has been heard since. */
 usec_t cluster_link_heard_at(const struct cluster_link *l, const struct uuid *peer, uint64_t epoch);

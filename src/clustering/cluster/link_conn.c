@@ -12,7 +12,10 @@
  * States of an outgoing connection: DOWN -> CONNECTING -> UP (after WELCOME) -> DOWN (after any
  * end; the next attempt waits for the backoff).  An accepted connection exists from its HELLO to
  * its end.  While a connection is CONNECTING, its frames wait in `pending`.  They are never kept
- * for a later connection. */
+ * for a later connection.
+ *
+ * A control connection that breaks is dialled again at once, so that a refusal shows the end of the
+ * peer's process within a round trip. */
 #include <errno.h>
 #include <netinet/tcp.h>
 #include <sys/socket.h>
@@ -34,6 +37,10 @@
 #define WARN_EVERY (1 * USEC_SEC)
 #define PLAIN_HELLO_BYTES_MAX 256
 #define PACKET_BYTES_MAX 9000 /* a jumbo frame; only loopback has larger ones */
+
+/* The first attempt may still reach the listener of a process that is ending. After a refusal, late messages
+ * of that process may still arrive on other connections, and make it seem alive. */
+static const usec_t redial_delay[] = {1, 20 * USEC_MSEC, 80 * USEC_MSEC};
 
 struct conn_key {
     struct uuid peer;
@@ -187,6 +194,7 @@ static void set_state_up(struct link_conn *c, const struct cluster_hello *h)
     c->epoch = h->epoch;
     c->state = LINK_ST_UP;
     c->backoff = 0;
+    c->redials_left = 0;
     if (c->pending.n > 0)
         buf_put_str(net_stream_out(c->s), buf_str(&c->pending));
     buf_deinit(&c->pending);
@@ -297,7 +305,7 @@ static void conn_reset(struct link_conn *c)
         cluster_cache_forget_holder(l, &c->peer);
     c->has_packed = false;
 
-    net_timer_del(l->conf.loop, &c->timer);
+    net_timer_set(l->conf.loop, &c->timer, c->redials_left > 0 ? c->retry_at : USEC_NEVER);
     c->s = NULL;
     c->state = LINK_ST_DOWN;
     c->is_paused = c->is_ending = false;
@@ -322,21 +330,41 @@ static void back_off(struct link_conn *c)
     c->retry_at = net_loop_now(c->l->conf.loop) + rng_between(r, c->backoff / 2, c->backoff);
 }
 
+static void plan_next_dial(struct link_conn *c)
+{
+    if (c->state == LINK_ST_UP && c->priority == CLUSTER_PRIORITY_CONTROL)
+        c->redials_left = countof(redial_delay);
+    if (c->redials_left == 0) {
+        back_off(c);
+        return;
+    }
+
+    c->backoff = BACKOFF_MIN; /* not 0, so that calls use a relay */
+    c->retry_at =
+        net_loop_now(c->l->conf.loop) + redial_delay[countof(redial_delay) - c->redials_left];
+}
+
 /* An outgoing connection is kept for the next attempt, and its loss is reported to the owner of the
  * link.  An accepted connection is freed. */
 static void on_conn_lost(struct link_conn *c)
 {
     struct cluster_link *l = c->l;
-    bool was_dialer = c->is_dialer;
     struct uuid peer = c->peer;
-    if (was_dialer) {
-        back_off(c);
-        conn_reset(c);
-        if (!l->is_closing)
-            l->conf.lost(l->conf.arg, &peer);
-    } else {
+    if (!c->is_dialer) {
         cluster_conn_free(c);
+        return;
     }
+
+    bool was_redial = c->redials_left > 0, is_refusal = was_redial && c->is_refused;
+    c->redials_left -= was_redial;
+    plan_next_dial(c);
+    conn_reset(c);
+    if (l->is_closing)
+        return;
+
+    l->conf.lost(l->conf.arg, &peer);
+    if (is_refusal && l->on_refusal != NULL)
+        l->on_refusal(l->refusal_arg, &peer);
 }
 
 static void dial_failed(struct link_conn *c)
@@ -400,6 +428,7 @@ void cluster_conn_free(struct link_conn *c)
         net_stream_detach(c->s);
     dial_stop(c);
     cluster_relay_detach(c);
+    c->redials_left = 0;
     conn_reset(c);
     must(c->s == NULL && c->dial == NULL);
     map_deinit(&c->streams);
@@ -413,6 +442,12 @@ bool cluster_link_is_refused(const struct cluster_link *l, const struct uuid *pe
         if (c->is_refused && uuid_eq(&c->peer, peer))
             return true;
     return false;
+}
+
+void cluster_link_on_refusal(struct cluster_link *l, cluster_link_refusal_cb *cb, void *arg)
+{
+    l->on_refusal = cb;
+    l->refusal_arg = arg;
 }
 
 void cluster_link_disconnect(struct cluster_link *l, const struct uuid *peer)
@@ -434,11 +469,28 @@ void cluster_link_disconnect(struct cluster_link *l, const struct uuid *peer)
 
 /* --- keepalive --- */
 
+static void redial(struct link_conn *c)
+{
+    struct link_peer p;
+    if (!c->l->conf.find(c->l->conf.arg, &c->peer, &p)) {
+        c->redials_left = 0;
+        return;
+    }
+
+    (void)cluster_conn_dial(c->l, &c->peer, &p, c->priority, c->loop);
+    if (c->state == LINK_ST_DOWN)
+        on_conn_lost(c);
+}
+
 /* Ends a connection that does not connect or is silent for too long.  The side that connected also
  * sends a PING.  That can wait behind megabytes, so the other side answers any input. */
 static void on_keepalive_timer(void *arg, usec_t now)
 {
     struct link_conn *c = arg;
+    if (c->state == LINK_ST_DOWN) {
+        redial(c);
+        return;
+    }
     if (c->dial != NULL) { /* the connect takes too long */
         dial_failed(c);
         return;

@@ -96,11 +96,12 @@ struct link_conn {
     struct net_watch *dial; /* waits until the socket is connected */
     int fd;                 /* valid while `dial` is set */
     enum link_state state;
-    bool is_dialer;  /* this node opened the connection */
-    bool is_paused;  /* not read until the peer has read our replies */
-    bool is_ending;  /* no more input; on_closed will follow */
-    bool is_refused; /* the last attempt to connect was refused */
-    bool has_packed; /* a frame on it has referred to a parcel */
+    bool is_dialer;       /* this node opened the connection */
+    bool is_paused;       /* not read until the peer has read our replies */
+    bool is_ending;       /* no more input; on_closed will follow */
+    bool is_refused;      /* the last attempt to connect was refused */
+    uint8_t redials_left; /* attempts to connect that do not wait for a call, or for the backoff */
+    bool has_packed;      /* a frame on it has referred to a parcel */
     enum cluster_priority priority;
     uint32_t loop; /* outgoing: loop of the peer; accepted: index of our loop */
     struct uuid peer;
@@ -202,6 +203,8 @@ struct cluster_link {
     struct list failed; /* calls that failed before they were sent; reported in the next turn */
     struct net_defer local_defer; /* delivers the local messages and reports the failed calls */
     uint64_t last_id;             /* of a call or stream */
+    cluster_link_refusal_cb *on_refusal;
+    void *refusal_arg;
     bool is_closing;
     usec_t warn_at; /* earliest time for another log line about a failed connection */
     struct cluster_link_stats stats;

@@ -266,6 +266,29 @@ START_TEST(oversized_request_and_reply_are_errors)
 }
 END_TEST
 
+static void on_refusal(void *count, const struct uuid *peer)
+{
+    ck_assert(uuid_eq(peer, &b.uuid));
+    ++*(unsigned *)count;
+}
+
+START_TEST(end_of_a_peer_is_reported_without_a_further_call)
+{
+    struct answer answer = {0};
+    unsigned refusals = 0;
+    struct cluster_call c = call_to(&b, CLUSTER_SERVICE_ECHO, 0, STR("x"));
+    cluster_link_on_refusal(a.link[0], on_refusal, &refusals);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&answer.count, 1);
+
+    struct net_address address = *cluster_acceptor_address(b.acceptor);
+    b_address = &address;
+    side_deinit(&b);
+    run_until_count(&refusals, 3);
+    buf_deinit(&answer.reply);
+}
+END_TEST
+
 START_TEST(test_call_outcomes)
 {
     struct service_state server = {.defers_reply = true};
@@ -631,6 +654,7 @@ Suite *suite_link(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, test_call_reaches_the_loop_of_its_shard);
     tcase_add_test(t, test_calls_to_the_own_node);
+    tcase_add_test(t, end_of_a_peer_is_reported_without_a_further_call);
     tcase_add_test(t, test_one_way_messages_keep_their_order);
     tcase_add_test(t, oversized_request_and_reply_are_errors);
     tcase_add_test(t, test_call_outcomes);
