@@ -128,7 +128,8 @@ const struct range_member *balance_member_of(const struct range_descriptor *d,
 /* Tells whether the member could become voter or leader at once. m may be NULL. */
 bool balance_is_ready(const struct balance_analysis *s, const struct range_member *m)
 {
-    return m && m->is_current && m->lag <= BALANCE_LAG_MAX && balance_is_usable(s, &m->node);
+    return m && m->is_current && m->lag <= BALANCE_LAG_MAX && balance_is_usable(s, &m->node) &&
+           !balance_node_of(s, &m->node)->is_suspect;
 }
 
 /* The benefit of moving one vote or leadership from a node with `here` of them to one with `there`.

@@ -30,6 +30,7 @@
 struct balance_node {
     struct uuid node;
     bool is_live;     /* alive or suspected */
+    bool is_suspect;  /* gets no vote and no leadership */
     bool is_draining; /* gets no new replicas and gives its leaderships away */
     bool is_chronic;  /* draining because of a long sickness: it also gives its votes away */
     bool is_arbiter;  /* it leads only in place of a draining node, if no other one can */
@@ -89,6 +90,8 @@ struct balance_view {
     /* time since this node joined; a node that was not heard of in this time is dead */
     usec_t known_usec;
     bool is_one_loop; /* all ranges of the store are on one event loop of a node */
+    bool
+        has_read_leases; /* after a change of leader, writes wait for each member that does not answer */
     struct balance_rule rule;
 };
 

@@ -214,6 +214,16 @@ static const struct range_member *successor_of_leaving(const struct balance_anal
     return best;
 }
 
+/* A node has died, and SUBSCRIBE has waited for its read lease. It would wait again after each transfer. */
+static bool would_delay_writes(const struct balance_analysis *s, const struct range_descriptor *d)
+{
+    for (unsigned i = 0; i < d->member_count && s->view->has_read_leases; i++) {
+        if (!d->member[i].is_current)
+            return true;
+    }
+    return false;
+}
+
 /* Transfers the leadership of d: to the best successor if this node is draining or removed,
  * otherwise as the analysis has planned. */
 bool balance_leader(const struct balance_analysis *s, const struct range_descriptor *d,
@@ -224,7 +234,7 @@ bool balance_leader(const struct balance_analysis *s, const struct range_descrip
     const struct range_member *target = is_leaving ? successor_of_leaving(s, d)
                                         : move     ? move->to
                                                    : NULL;
-    if (!target)
+    if (!target || (!is_leaving && would_delay_writes(s, d)))
         return false;
     *out = (struct balance_step){.action = BALANCE_DO_TRANSFER,
                                  .kind = BALANCE_LEADER,

@@ -17,6 +17,7 @@ static void add_nodes(struct kv_loop *l, struct kv_balance_view *v)
         v->node[v->node_count++] = (struct balance_node){
             .node = m->uuid,
             .is_live = is_live,
+            .is_suspect = m->state == CLUSTER_ST_SUSPECT,
             .is_draining = admin_state == CLUSTER_ADMIN_DRAIN ||
                            (m->flags & (CLUSTER_FLAGS_UNFIT | CLUSTER_FLAG_INDIRECT)),
             .is_chronic = is_live && (m->flags & CLUSTER_FLAG_CHRONIC),
@@ -170,6 +171,7 @@ static void view_complete(struct kv_balance_view *v, struct kv_home *h)
         .led_count = v->led_count,
         .known_usec = kv_loop_now(l) - l->balance.joined_at,
         .is_one_loop = h->store->conf.is_one_loop,
+        .has_read_leases = h->store->conf.has_safe_time,
     };
     add_room(h, v);
     kv_rule_of(l, h->store, &v->view.rule);

@@ -215,6 +215,25 @@ static unsigned led_count(const struct model *m, unsigned node)
     return count;
 }
 
+START_TEST(suspect_node_gets_no_leadership)
+{
+    struct model m;
+    model_init(&m, 3, 6);
+    model_settle(&m, 100);
+    m.node[0].is_draining = true;
+    model_settle(&m, 20);
+
+    m.node[0].is_draining = false;
+    m.node[0].is_suspect = true;
+    model_settle(&m, 20);
+    ck_assert_uint_eq(led_count(&m, 0), 0);
+
+    m.node[0].is_suspect = false;
+    model_settle(&m, 20);
+    ck_assert_uint_eq(led_count(&m, 0), 2);
+}
+END_TEST
+
 START_TEST(arbiter_that_has_survived_alone_gives_the_only_vote_to_a_new_server)
 {
     struct model m;
@@ -501,6 +520,7 @@ Suite *suite_balance(void)
     tcase_add_loop_test(t, silent_voter_stays_until_another_node_votes, 0, 2);
     tcase_add_loop_test(t, silent_voter_without_a_replacement_costs_no_copy, 0, 2);
     tcase_add_test(t, draining_node_transfers_its_leaders);
+    tcase_add_test(t, suspect_node_gets_no_leadership);
     tcase_add_test(t, arbiter_leads_only_if_no_server_can);
     tcase_add_test(t, arbiter_that_has_survived_alone_gives_the_only_vote_to_a_new_server);
     tcase_add_test(t, last_voter_moves_off_a_removed_node);
