@@ -127,9 +127,7 @@ static uint64_t parse_number(struct str s)
 
 static void set_conf(struct raft_conf *c, struct str name, uint64_t v)
 {
-    if (str_eq(name, STR("lease")))
-        c->has_lease = v != 0;
-    else if (str_eq(name, STR("hibernate_ms")))
+    if (str_eq(name, STR("hibernate_ms")))
         c->hibernate_usec = v * USEC_MSEC;
     else if (str_eq(name, STR("inflight")))
         c->inflight_max = (uint32_t)v;
@@ -174,10 +172,10 @@ static void trace_status(struct scenario *s)
         struct raft_status st = raft_status_get(&n->raft);
         buf_printf(&s->trace,
                    "  %llu %s t%llu leader %llu log %llu..%llu durable %llu commit %llu applied "
-                   "%llu%s%s ",
+                   "%llu%s ",
                    U(n->id), scenario_role_name(st.role), U(st.term), U(st.leader), U(st.base + 1),
                    U(st.last), U(st.stable), U(st.commit), U(st.applied),
-                   st.has_lease ? " lease" : "", st.is_quiet ? " quiet" : "");
+                   st.is_quiet ? " quiet" : "");
         scenario_trace_config(s, raft_config_get(&n->raft));
         buf_printf(&s->trace, "\n");
     }
@@ -382,7 +380,7 @@ static bool command_event(struct scenario *s, const struct str *w, size_t n,
         ev.propose = (struct raft_propose){w + 2, n - 2, NULL};
     } else if (str_eq(w[0], STR("read"))) {
         ev.kind = RAFT_EV_READ;
-        ev.read = (struct raft_read){arg, n > 3};
+        ev.read = (struct raft_read){.ctx = arg};
     } else if (str_eq(w[0], STR("conf")) || str_eq(w[0], STR("recover"))) {
         ev.kind = str_eq(w[0], STR("conf")) ? RAFT_EV_CONF : RAFT_EV_RECOVER;
         size_t count = parse_members(w + 2, n - 2, m);
@@ -399,8 +397,8 @@ static bool command_event(struct scenario *s, const struct str *w, size_t n,
         ev.ok = str_eq(w[3], STR("ok"));
     } else if (str_eq(w[0], STR("wake"))) {
         ev.kind = RAFT_EV_WAKE;
-    } else if (str_eq(w[0], STR("transfer")) || str_eq(w[0], STR("unreachable"))) {
-        ev.kind = str_eq(w[0], STR("transfer")) ? RAFT_EV_TRANSFER : RAFT_EV_UNREACHABLE;
+    } else if (str_eq(w[0], STR("transfer")) || str_eq(w[0], STR("refused"))) {
+        ev.kind = str_eq(w[0], STR("transfer")) ? RAFT_EV_TRANSFER : RAFT_EV_REFUSED;
         ev.peer = arg;
     } else {
         return false;

@@ -23,7 +23,7 @@ static const char *const name[RAFT_CANARY_COUNT] = {
     [RAFT_CANARY_ACK_UNFLUSHED] = "ack-unflushed",
     [RAFT_CANARY_NOT_ACK_CLOCKED] = "not-ack-clocked",
     [RAFT_CANARY_LYING_DISK] = "lying-disk",
-    [RAFT_CANARY_ENDLESS_LEASE] = "endless-lease",
+    [RAFT_CANARY_LEASE] = "lease",
 };
 
 bool raft_canary(enum raft_canary_fault f)

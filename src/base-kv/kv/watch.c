@@ -1,8 +1,9 @@
-/* Passes changes of the members and of the range directory to the parts.
+/* Passes changes of the members, of the links and of the range directory to the parts.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "kv/balance/balance_priv.h"
 #include "kv/host_priv.h"
 #include "kv/replica/peer_priv.h"
+#include "kv/step/step_priv.h"
 
 /* Parses the key "<store>/<range id>". Returns that store on this loop, or NULL. */
 static struct kv_home *parse_row_key(struct kv_loop *l, const struct cluster_row *row,
@@ -65,8 +66,30 @@ static void on_cluster_event(void *arg, struct cluster_view *view, const struct 
     }
 }
 
+/* A node of 0.3.0 answers reads by a lease, so it must not be replaced before the election timeout. */
+static void on_refusal(void *arg, const struct uuid *node)
+{
+    struct kv_loop *l = arg;
+    const struct cluster_member *member = cluster_member_find(l->cluster_view, node);
+    if (member == NULL || member->version_max < format_protocol(FORMAT_NEWEST))
+        return;
+
+    list_each_item (r, &l->replicas, struct kv_replica, link) {
+        const struct raft_config *c = raft_config_get(&r->raft);
+        for (size_t i = 0; i < c->count && !r->life.is_closed; i++) {
+            if (!uuid_eq(&c->member[i].store, node))
+                continue;
+            kv_replica_step(r,
+                            &(struct raft_event){.kind = RAFT_EV_REFUSED, .peer = c->member[i].id});
+            break;
+        }
+    }
+}
+
 void kv_watch_init(struct kv_loop *l)
 {
+    if (l->link)
+        cluster_link_on_refusal(l->link, on_refusal, l);
     if (l->cluster_view)
         l->watch = cluster_watch_new(l->cluster_view,
                                      cluster_space_bit(CLUSTER_SPACE_RANGE_DIRECTORY) |
@@ -77,6 +100,8 @@ void kv_watch_init(struct kv_loop *l)
 
 void kv_watch_deinit(struct kv_loop *l)
 {
+    if (l->link)
+        cluster_link_on_refusal(l->link, NULL, NULL);
     if (l->watch)
         l->watch = cluster_watch_free(l->watch);
 }

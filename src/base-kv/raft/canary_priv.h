@@ -16,7 +16,7 @@ enum raft_canary_fault {
     RAFT_CANARY_ACK_UNFLUSHED,   /* an acknowledgement does not wait for the disk */
     RAFT_CANARY_NOT_ACK_CLOCKED, /* an acknowledgement does not trigger further appends */
     RAFT_CANARY_LYING_DISK,      /* the host reports a write as durable too early */
-    RAFT_CANARY_ENDLESS_LEASE,   /* the lease never expires */
+    RAFT_CANARY_LEASE, /* a leader answers reads by a lease, which an early election breaks */
     RAFT_CANARY_COUNT,
 };
 

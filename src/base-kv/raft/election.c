@@ -3,6 +3,7 @@
  *
  *   follower     -> precandidate  raft_campaign: no message from a leader for election_usec and
  *                                 a random time (Raft thesis 9.6)
+ *   follower     -> precandidate  raft_campaign_early: the leader refuses connections
  *   precandidate -> candidate     become_candidate: a quorum would grant the vote; term and own
  *                                 vote are written to disk
  *   candidate    -> leader        become_leader: a quorum has voted; the own vote counts when it
@@ -13,11 +14,13 @@
  *                                 election_usec
  *
  * 1. A replica grants no vote and no pre-vote within election_usec after the last message of a
- * leader, unless this leader asked for the election with its current epoch. The same holds within
- * election_usec after a restart, because the replica has forgotten the time of that message.
+ * leader, unless this leader asked for the election with its current epoch, or has refused a
+ * connection since. The same holds within election_usec after a restart, because the replica has
+ * forgotten the time of that message. Only the reads at a leader of 0.3.0 rely on this.
  * 2. A vote is durable before it is sent or counted; this includes the own vote.
  * 3. A replica that is not a voter in its configuration starts no election. But it answers vote
  * requests, because its configuration may be out of date. */
+#include "base/hash.h"
 #include "raft/raft_priv.h"
 
 #define WRITE_TIMEOUTS_MAX 3 /* a longer write has hung, and says nothing about other disks */
@@ -51,9 +54,8 @@ void raft_allow_for_slow_disks(struct raft *r)
     r->election_at = usec_add(r->election_at, 3 * took);
 }
 
-/* While a leader may still hold a lease, this replica must not vote for another one. A quiet
- * replica gets no heartbeats, so it assumes that its leader is alive. */
-bool raft_in_leader_lease(const struct raft *r)
+/* A quiet replica gets no heartbeats, so it assumes that its leader is alive. */
+bool raft_hears_leader(const struct raft *r)
 {
     if (r->role == RAFT_LEADER || r->is_quiet)
         return true;
@@ -109,13 +111,13 @@ static void become_leader(struct raft *r, struct raft_out *out)
     r->round = 0;
     r->epoch = 1;
     r->epoch_term = r->hard.term;
-    r->epoch_since = 0;
     r->uncommitted_bytes = 0;
     r->transfer_target = 0;
     r->active_at = r->now;
+    r->heartbeat_at = raft_next_heartbeat_at(r);
     for (size_t i = 0; i < r->peer_count; i++) {
         struct raft_peer *p = &r->peer[i];
-        p->match = p->commit_sent = p->round_acked = p->stamp_acked = 0;
+        p->match = p->commit_sent = p->round_acked = 0;
         p->contact_at = r->now;
         p->is_fetching = false;
         raft_peer_become_probe(p, r->log.last + 1);
@@ -126,25 +128,29 @@ static void become_leader(struct raft *r, struct raft_out *out)
     raft_heartbeat_round(r, out, /*is_quiet=*/false);
 }
 
+static void request_vote(struct raft *r, struct raft_out *out, uint64_t peer)
+{
+    bool is_pre = r->role == RAFT_PRECANDIDATE;
+    struct raft_message m = {
+        .to = peer,
+        .type = is_pre ? RAFT_MSG_PREVOTE : RAFT_MSG_VOTE,
+        .term = r->hard.term + is_pre,
+        .index = r->log.last,
+        .log_term = raft_log_term(&r->log, r->log.last),
+        .epoch = is_pre ? 0 : r->transfer_epoch,
+    };
+    raft_send(r, out, m, RAFT_NEEDS_HARD);
+}
+
 /* Requests votes from the voters that have not answered, and plans the next request with a growing
  * interval. */
 static void request_votes(struct raft *r, struct raft_out *out)
 {
     const struct raft_config *c = raft_config_get(r);
-    bool is_pre = r->role == RAFT_PRECANDIDATE;
     r->vote_retry_at = r->now + (r->conf->heartbeat_usec << r->vote_request_count++);
     for (size_t i = 0; i < r->peer_count; i++) {
-        if (r->peer[i].vote != 0 || !raft_config_is_voter(c, r->peer[i].id))
-            continue;
-        struct raft_message m = {
-            .to = r->peer[i].id,
-            .type = is_pre ? RAFT_MSG_PREVOTE : RAFT_MSG_VOTE,
-            .term = r->hard.term + is_pre,
-            .index = r->log.last,
-            .log_term = raft_log_term(&r->log, r->log.last),
-            .epoch = is_pre ? 0 : r->transfer_epoch,
-        };
-        raft_send(r, out, m, RAFT_NEEDS_HARD);
+        if (r->peer[i].vote == 0 && raft_config_is_voter(c, r->peer[i].id))
+            request_vote(r, out, r->peer[i].id);
     }
 }
 
@@ -182,6 +188,7 @@ void raft_retry_vote_requests(struct raft *r, struct raft_out *out)
 
 static void reset_votes(struct raft *r)
 {
+    r->is_early = false;
     r->own_vote = 0;
     r->vote_request_count = 0;
     for (size_t i = 0; i < r->peer_count; i++)
@@ -201,8 +208,8 @@ static void become_candidate(struct raft *r, struct raft_out *out, uint64_t epoc
 static void count_votes(struct raft *r, struct raft_out *out)
 {
     enum raft_tally t = raft_tally_votes(r);
-    if (t == RAFT_TALLY_LOST)
-        set_role(r, out, RAFT_FOLLOWER, 0); /* until the next election timeout */
+    if (t == RAFT_TALLY_LOST && !r->is_early) /* the others may be refused in a moment */
+        set_role(r, out, RAFT_FOLLOWER, 0);   /* until the next election timeout */
     else if (t == RAFT_TALLY_WON && r->role == RAFT_PRECANDIDATE)
         become_candidate(r, out, 0);
     else if (t == RAFT_TALLY_WON)
@@ -233,6 +240,18 @@ void raft_campaign(struct raft *r, struct raft_out *out, uint64_t epoch)
     count_votes(r, out);
 }
 
+/* The process of the leader has ended, or a firewall is in the way. The pre-vote succeeds only if a majority
+ * is refused too. Otherwise the next heartbeat ends it. */
+void raft_campaign_early(struct raft *r, struct raft_out *out)
+{
+    if (!raft_is_promotable(r))
+        return;
+
+    r->contact_at = 0;
+    raft_campaign(r, out, /*epoch=*/0);
+    r->is_early = r->role == RAFT_PRECANDIDATE;
+}
+
 /* A candidate counts its own vote only once the vote is durable. Called after each completed
  * write. */
 void raft_count_own_vote(struct raft *r, struct raft_out *out)
@@ -250,14 +269,47 @@ static bool is_up_to_date(const struct raft *r, const struct raft_message *m)
     return m->log_term > term || (m->log_term == term && m->index >= r->log.last);
 }
 
+/* Both replicas get the same result. The hash spreads the ranges of a dead node over the others. */
+static bool is_better_candidate(const struct raft *r, const struct raft_message *m)
+{
+    if (m->index != r->log.last || m->log_term != raft_log_term(&r->log, r->log.last))
+        return is_up_to_date(r, m);
+
+    uint64_t seed = hash_u64(m->term) + m->index;
+    return hash_u64(seed + m->from) > hash_u64(seed + r->id);
+}
+
+/* All voters are refused within milliseconds. If each granted the pre-vote of the other, both would vote for
+ * themselves and wait for a timeout. So the worse one withdraws. The better one asks again, as its first
+ * request may have come while the other still heard the leader. Returns true if this one goes on. */
+static bool outranks_rival(struct raft *r, struct raft_out *out, const struct raft_message *m)
+{
+    struct raft_peer *rival = raft_peer_find(r, m->from);
+    if (r->role != RAFT_PRECANDIDATE || !r->is_early || m->term != r->hard.term + 1 ||
+        rival == NULL)
+        return false;
+
+    if (is_better_candidate(r, m)) {
+        set_role(r, out, RAFT_FOLLOWER, 0);
+        return false;
+    }
+
+    if (rival->vote < 0) {
+        rival->vote = 0;
+        request_vote(r, out, rival->id);
+    }
+    return true;
+}
+
 void raft_recv_prevote(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
-    bool in_lease = raft_in_leader_lease(r);
+    bool has_leader = raft_hears_leader(r);
     if (r->is_quiet) {
-        in_lease = m->from != r->leader; /* a leader that requests votes was restarted */
+        has_leader = m->from != r->leader; /* a leader that requests votes was restarted */
         raft_wake(r, out);
     }
-    bool granted = m->term > r->hard.term && !in_lease && is_up_to_date(r, m);
+    bool is_outranked = outranks_rival(r, out, m);
+    bool granted = m->term > r->hard.term && !has_leader && !is_outranked && is_up_to_date(r, m);
     struct raft_message reply = {
         .to = m->from,
         .type = RAFT_MSG_PREVOTE_REPLY,
@@ -278,12 +330,12 @@ static bool is_requested_by_leader(const struct raft *r, const struct raft_messa
     return m->term != r->epoch_term + 1 || m->epoch >= r->epoch;
 }
 
-/* Answers RequestVote. While the lease of a leader may be valid, the request is ignored and does
+/* Answers RequestVote. While this replica hears a leader, the request is ignored and does
  * not raise the term, unless the leader asked for this election. */
 void raft_recv_vote(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     bool is_repeated = m->term == r->hard.term && m->from == r->hard.vote;
-    if (m->term >= r->hard.term && !is_repeated && raft_in_leader_lease(r) &&
+    if (m->term >= r->hard.term && !is_repeated && raft_hears_leader(r) &&
         !is_requested_by_leader(r, m))
         return;
     if (m->term > r->hard.term) {
@@ -328,7 +380,7 @@ void raft_recv_timeout_now(struct raft *r, struct raft_out *out, const struct ra
 }
 
 /* Starts a leadership transfer to `peer` (Raft thesis 3.10), or sets out->outcome to the reason why
- * not. */
+ * not. The target may have died a moment ago, so proposals go on until it has answered a heartbeat. */
 void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
 {
     if (r->role != RAFT_LEADER) {
@@ -342,11 +394,22 @@ void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
         out->outcome = RAFT_E_PENDING;
     } else {
         raft_wake(r, out);
-        r->transfer_target = peer; /* the lease ends here: see raft_has_lease */
+        r->transfer_target = peer;
         r->transfer_sent = false;
         r->transfer_until = r->now + r->conf->election_usec;
-        raft_maybe_send_timeout_now(r, out);
+        raft_heartbeat_round(r, out, /*is_quiet=*/false);
+        r->transfer_round = r->round;
     }
+}
+
+void raft_transfer_on_answer(struct raft *r, struct raft_out *out, const struct raft_peer *p)
+{
+    if (p->id != r->transfer_target || r->transfer_round == 0 || p->round_acked < r->transfer_round)
+        return;
+
+    r->transfer_round = 0;
+    r->transfer_until = r->now + r->conf->election_usec;
+    raft_maybe_send_timeout_now(r, out);
 }
 
 /* Asks the target of a transfer to start its election, once it has all entries and this replica has
@@ -355,7 +418,7 @@ void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
 void raft_maybe_send_timeout_now(struct raft *r, struct raft_out *out)
 {
     struct raft_peer *p = r->transfer_target != 0 ? raft_peer_find(r, r->transfer_target) : NULL;
-    if (p == NULL || r->transfer_sent || p->match != r->log.last)
+    if (p == NULL || r->transfer_round != 0 || r->transfer_sent || p->match != r->log.last)
         return;
     if (r->log.applied < r->log.last && r->now + r->conf->election_usec / 2 < r->transfer_until)
         return;
@@ -369,14 +432,8 @@ void raft_transfer_end(struct raft *r, struct raft_out *out)
 {
     if (r->transfer_target == 0)
         return;
-    /* A TIMEOUT_NOW may still be on its way. A vote with its old epoch must not break a new
-     * lease. */
-    if (r->transfer_sent) {
+    if (r->transfer_sent) /* the TIMEOUT_NOW may still be on its way */
         r->epoch++;
-        r->epoch_since = r->now + 1;
-        for (size_t i = 0; i < r->peer_count; i++)
-            r->peer[i].stamp_acked = 0;
-    }
     r->transfer_target = 0;
     out->changed |= RAFT_CH_TRANSFER;
 }

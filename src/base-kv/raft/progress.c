@@ -126,10 +126,18 @@ uint64_t raft_quorum_of(const struct raft *r, enum raft_value what, uint64_t sel
         const struct raft_peer *p = &r->peer[at++]; /* peers are in the order of the members */
         value[i] = what == RAFT_VALUE_MATCH     ? p->match
                    : what == RAFT_VALUE_CONTACT ? p->contact_at
-                   : what == RAFT_VALUE_STAMP   ? p->stamp_acked
                                                 : p->round_acked;
     }
     return raft_quorum_value(c, value);
+}
+
+bool raft_is_quorum_with(const struct raft *r, uint64_t peer)
+{
+    const struct raft_config *c = raft_config_get(r);
+    uint64_t value[RAFT_MEMBER_MAX];
+    for (size_t i = 0; i < c->count; i++)
+        value[i] = c->member[i].id == r->id || c->member[i].id == peer;
+    return raft_quorum_value(c, value) != 0;
 }
 
 enum raft_tally raft_tally_votes(const struct raft *r)

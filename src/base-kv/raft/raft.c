@@ -9,9 +9,6 @@ void raft_conf_default(struct raft_conf *c)
     *c = (struct raft_conf){
         .election_usec = 1000 * USEC_MSEC,
         .heartbeat_usec = 100 * USEC_MSEC,
-        .lease_margin_usec = 10 * USEC_MSEC,
-        .drift_ppm = 10000,
-        .has_lease = true,
         .hibernate_usec = 5 * USEC_SEC,
         .read_timeout_usec = 3 * USEC_SEC,
         .append_bytes_max = 1 << 20,
@@ -122,6 +119,8 @@ static bool accept_leader(struct raft *r, struct raft_out *out, const struct raf
         return false; /* only a faulty sender can cause this */
     if (r->role != RAFT_FOLLOWER || r->leader != m->from)
         raft_become_follower(r, out, m->term, m->from);
+    if (out->changed & RAFT_CH_ROLE) /* the reads that wait go to this leader at once */
+        r->heartbeat_at = r->now;
     r->contact_at = r->now;
     raft_reset_election_timer(r);
     if (m->type != RAFT_MSG_HEARTBEAT || !m->is_quiet)
@@ -301,11 +300,21 @@ static void on_snapshot_failed(struct raft *r)
     raft_reset_election_timer(r);
 }
 
-static void on_unreachable(struct raft *r, uint64_t id)
+static void on_refused(struct raft *r, struct raft_out *out, uint64_t id)
 {
     struct raft_peer *p = raft_peer_find(r, id);
-    if (r->role == RAFT_LEADER && p != NULL && p->state == RAFT_PEER_REPLICATE)
-        raft_peer_become_probe(p, p->match + 1);
+    if (p == NULL)
+        return;
+
+    if (r->role == RAFT_FOLLOWER && r->leader == id) {
+        raft_campaign_early(r, out);
+    } else if (r->role == RAFT_LEADER) {
+        raft_wake(r, out); /* a peer that is alive must be able to show it */
+        if (p->state == RAFT_PEER_REPLICATE)
+            raft_peer_become_probe(p, p->match + 1);
+        if (r->transfer_target == id)
+            raft_transfer_end(r, out);
+    }
 }
 
 /* Commits an entry that another source has confirmed, if the log has an entry with the same index
@@ -377,8 +386,8 @@ static void on_event(struct raft *r, const struct raft_event *ev, struct raft_ou
     case RAFT_EV_COMPACT:
         raft_compact(r, out, ev->index);
         break;
-    case RAFT_EV_UNREACHABLE:
-        on_unreachable(r, ev->peer);
+    case RAFT_EV_REFUSED:
+        on_refused(r, out, ev->peer);
         break;
     case RAFT_EV_WAKE:
         raft_wake(r, out);
@@ -438,7 +447,6 @@ struct raft_status raft_status_get(const struct raft *r)
         .applied = r->log.applied,
         .is_quiet = r->is_quiet,
         .is_ready = r->role == RAFT_LEADER && r->log.commit >= r->term_start,
-        .has_lease = raft_has_lease(r, r->now),
         .transfer = r->role == RAFT_LEADER ? r->transfer_target : 0,
     };
 }

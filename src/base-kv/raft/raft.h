@@ -1,7 +1,7 @@
 /* One replica of one Raft group, as a pure state machine: events in, effects out.
  * SPDX-License-Identifier: Apache-2.0
  *
- * It implements Ongaro's thesis with pre-vote, check-quorum, a leader lease, ReadIndex, joint
+ * It implements Ongaro's thesis with pre-vote, check-quorum, ReadIndex, joint
  * consensus, learners, leadership transfer, flow control by acknowledgements, and hibernation. It
  * has no clock and no thread: each event carries the time `now`, which never goes back
  * (CLOCK_BOOTTIME). Only one thread at a time may use a replica.
@@ -57,10 +57,6 @@ struct raft_conf {
     /* Heartbeats are sent at multiples of this interval, so that all groups of a store send them in
      * the same turn. */
     usec_t heartbeat_usec;
-    usec_t lease_margin_usec; /* subtracted from the lease for late time measurements */
-    /* upper bound for the clock drift of any node, in parts per million */
-    uint32_t drift_ppm;
-    bool has_lease;              /* false: every linearizable read asks a quorum */
     usec_t hibernate_usec;       /* idle time before a group becomes quiet; 0: never */
     usec_t read_timeout_usec;    /* an unconfirmed read ends with RAFT_E_TIMEOUT after this time */
     uint32_t append_bytes_max;   /* payload of one append; a single larger entry is sent alone */
@@ -104,7 +100,7 @@ struct raft_boot {
     usec_t now;
     /* for random election timeouts and read numbers; must be different at every start */
     uint64_t seed;
-    /* This replica never ran before. No leader can have a lease that depends on it, so it need not
+    /* This replica never ran before. It has promised no leader anything, so it need not
      * wait for election_usec before it votes. */
     bool is_new;
     struct raft_hard hard;
@@ -148,9 +144,11 @@ enum raft_event_kind {
     RAFT_EV_SNAPSHOT_FAILED,    /* the stream that out->install requested has failed */
     /* index: entries up to this one may be removed; they must be applied durably */
     RAFT_EV_COMPACT,
-    RAFT_EV_UNREACHABLE, /* peer: messages to this peer were dropped */
-    RAFT_EV_WAKE,        /* leave hibernation */
-    RAFT_EV_CAMPAIGN,    /* start an election without waiting, for the new range of a split */
+    /* peer: the connection to it has broken, and a new one was refused. It may still be alive. A leader
+     * that answers reads by a lease, as that of 0.3.0 does, must not be reported. */
+    RAFT_EV_REFUSED,
+    RAFT_EV_WAKE,     /* leave hibernation */
+    RAFT_EV_CAMPAIGN, /* start an election without waiting, for the new range of a split */
     /* conf: the operator confirms that only these voters are left, after a permanent loss of the
      * majority */
     RAFT_EV_RECOVER,
@@ -167,8 +165,8 @@ struct raft_propose {
 };
 
 struct raft_read {
-    uint64_t ctx;   /* returned in out->read */
-    bool is_strict; /* ask a quorum even when there is a lease */
+    uint64_t ctx;    /* returned in out->read */
+    bool is_patient; /* at a leader: it waits for the next heartbeat instead of causing one */
 };
 
 struct raft_conf_change {
@@ -355,14 +353,12 @@ struct raft_flight {
 /* Another member of the group: its replication progress and its vote. */
 struct raft_peer {
     uint64_t id;
-    uint64_t match, next; /* matchIndex and nextIndex of the Raft thesis */
-    uint64_t commit_sent; /* highest commit index sent to the peer */
-    uint64_t round_acked; /* newest heartbeat round that the peer has answered */
-    uint64_t snapshot;    /* index of the snapshot stream in progress; 0: it has not begun */
-    usec_t match_at;      /* time at which match last grew */
-    usec_t contact_at;    /* time of the last message from the peer */
-    /* stamp (our own time) of the newest heartbeat that the peer has answered */
-    usec_t stamp_acked;
+    uint64_t match, next;       /* matchIndex and nextIndex of the Raft thesis */
+    uint64_t commit_sent;       /* highest commit index sent to the peer */
+    uint64_t round_acked;       /* newest heartbeat round that the peer has answered */
+    uint64_t snapshot;          /* index of the snapshot stream in progress; 0: it has not begun */
+    usec_t match_at;            /* time at which match last grew */
+    usec_t contact_at;          /* time of the last message from the peer */
     usec_t sent_at;             /* time of the last append */
     usec_t heartbeat_at;        /* time of the last heartbeat */
     struct raft_flight *flight; /* ring of unacknowledged appends */
@@ -430,27 +426,29 @@ struct raft {
     usec_t hard_changed_at;
     usec_t election_at; /* time of the next election, unless this replica is the leader */
     usec_t contact_at;  /* time of the last message from the leader, or of the start */
-    /* Epoch of the lease of the leader. Within the lease, a vote for a transfer with a lower epoch
-     * is refused. */
+    /* Grows when the leader gives up a transfer. A vote for a transfer with a lower epoch is refused. */
     uint64_t epoch;
     uint64_t epoch_term;        /* the term of that leader */
     usec_t started_at;          /* time of the start; 0: this replica never ran before */
     usec_t vote_retry_at;       /* for candidates: time to repeat unanswered vote requests */
     uint64_t transfer_epoch;    /* of the leadership transfer that caused this election; 0: none */
     uint8_t vote_request_count; /* times that the requests of this election were sent */
-    int8_t own_vote;            /* 1 when the vote for this replica itself counts, else 0 */
+    bool
+        is_early; /* a refusal has begun this pre-vote, so other voters begin theirs at the same time */
+    int8_t own_vote; /* 1 when the vote for this replica itself counts, else 0 */
 
     /* the fields from here on are used only by a leader */
     uint64_t term_start; /* index of the NOOP entry of this term */
     uint64_t round;      /* number of the last broadcast of heartbeats */
-    usec_t epoch_since; /* answers to heartbeats sent before this time do not count for the lease */
     /* time of the next heartbeat; for a follower or candidate: time to repeat a read request */
     usec_t heartbeat_at;
     usec_t active_at; /* time of the last activity */
     uint64_t uncommitted_bytes;
     uint64_t transfer_target; /* target of the leadership transfer; 0: none */
-    bool transfer_sent;       /* TIMEOUT_NOW was sent to the target */
-    usec_t transfer_until;    /* time at which the transfer is given up */
+    uint64_t
+        transfer_round; /* the heartbeat that the target must answer; 0: it has, and proposals are refused */
+    bool transfer_sent;    /* TIMEOUT_NOW was sent to the target */
+    usec_t transfer_until; /* time at which the transfer is given up */
 
     struct raft_waiting_read *read;
     size_t read_count, read_cap;
@@ -478,7 +476,6 @@ struct raft_status {
     uint64_t base, last, stable, commit, applying, applied;
     bool is_quiet;
     bool is_ready;     /* it is the leader, and its first entry is committed */
-    bool has_lease;    /* at the time of the last event */
     uint64_t transfer; /* target of a leadership transfer; 0: none */
 };
 struct raft_status raft_status_get(const struct raft *r);
@@ -492,12 +489,13 @@ const struct raft_config *raft_config_committed(const struct raft *r);
 /* Tells whether this entry is committed and durable here, and the log has all later ones. */
 bool raft_can_reapply(const struct raft *r, uint64_t index, uint64_t term);
 
-/* Tells whether this replica may serve a linearizable read now, at index `commit`, without asking a
- * quorum. */
-bool raft_has_lease(const struct raft *r, usec_t now);
+/* Tells whether this replica leads and is the only voter. It may then serve a linearizable read at index
+ * `commit` without RAFT_EV_READ. */
+bool raft_is_sole_leader(const struct raft *r);
 
-/* False if, at its last event, this replica had not heard of a leader for an election timeout. */
-bool raft_in_leader_lease(const struct raft *r);
+/* False if, at its last event, this replica had not heard of a leader for an election timeout, or
+ * was refused by it since. */
+bool raft_hears_leader(const struct raft *r);
 
 /* The term of an entry; 0 when it is not in the log. The term of `base` is known. */
 uint64_t raft_term_at(const struct raft *r, uint64_t index);

@@ -59,6 +59,9 @@ void raft_out_finish(struct raft *r, struct raft_out *out, bool is_host_busy);
 void raft_become_follower(struct raft *r, struct raft_out *out, uint64_t term, uint64_t leader);
 void raft_reset_election_timer(struct raft *r);
 bool raft_is_promotable(const struct raft *r);
+usec_t raft_next_heartbeat_at(const struct raft *r);
+void raft_campaign_early(struct raft *r, struct raft_out *out);
+void raft_transfer_on_answer(struct raft *r, struct raft_out *out, const struct raft_peer *p);
 void raft_campaign(struct raft *r, struct raft_out *out, uint64_t epoch);
 void raft_recv_prevote(struct raft *r, struct raft_out *out, const struct raft_message *m);
 void raft_recv_vote(struct raft *r, struct raft_out *out, const struct raft_message *m);
@@ -88,11 +91,11 @@ void raft_peers_rebuild(struct raft *r);
 enum raft_value {
     RAFT_VALUE_MATCH,
     RAFT_VALUE_CONTACT,
-    RAFT_VALUE_STAMP,
     RAFT_VALUE_ROUND,
 };
 uint64_t raft_quorum_of(const struct raft *r, enum raft_value what, uint64_t self);
 enum raft_tally raft_tally_votes(const struct raft *r);
+bool raft_is_quorum_with(const struct raft *r, uint64_t peer); /* this replica and one other */
 
 /* ---- replicate.c ---- */
 void raft_propose(struct raft *r, struct raft_out *out, const struct raft_propose *p);

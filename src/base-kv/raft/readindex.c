@@ -1,39 +1,23 @@
-/* Linearizable reads: lease, heartbeat rounds, and requests to the leader.
+/* Linearizable reads: heartbeat rounds, and requests to the leader.
  * SPDX-License-Identifier: Apache-2.0
  *
  * Raft thesis 6.4. The leader may serve a read at the commit index of its arrival once it knows
- * that it was still the leader after the arrival. There are two proofs: a quorum has answered a
- * round of heartbeats that was sent later, or a quorum has promised, at a known time of our own
- * clock, to elect no other leader for a while (the lease).
- *
- * Lease: a voter that answered the heartbeat with stamp s grants no vote for election_usec of its
- * own clock after the heartbeat arrived. This is at least election_usec / (1 + drift) of real time
- * after s. We count election_usec * (1 - drift) / (1 + drift) of our own clock, which is at most
- * the same real time, and subtract a margin.
+ * that it was still the leader when the read began. The proof is a quorum that was in its term
+ * after that moment. No clock takes part, so a leader may be replaced at any time (election.c).
  *
  * 1. A read is confirmed by a round that was sent after the read arrived. Rounds are numbered per
  * leader and term.
  * 2. Only one round for reads is in progress at a time; later reads share the next one.
  * 3. No read is answered before the first entry of the term is committed.
- * 4. There is no lease during a leadership transfer, nor after it until a new round was
- * answered. */
+ * 4. The request of a voter shows its term, so it needs no round if these two are a quorum. */
 #include "raft/raft_priv.h"
 
-#define MILLION 1000000u
-
-/* The lease starts when the newest heartbeat that a quorum has answered was sent. It lasts for the
- * election timeout, less the clock drift and a margin. */
-bool raft_has_lease(const struct raft *r, usec_t now)
+/* The planted fault: the leader relies on voters that wait for an election timeout. */
+static bool trusts_lease(const struct raft *r)
 {
-    const struct raft_conf *c = r->conf;
-    if (r->role != RAFT_LEADER || !c->has_lease || r->transfer_target != 0 ||
-        r->log.commit < r->term_start)
-        return false;
-    if (raft_canary(RAFT_CANARY_ENDLESS_LEASE))
-        return true;
-    usec_t lease = c->election_usec * (MILLION - c->drift_ppm) / (MILLION + c->drift_ppm);
-    usec_t stamp = raft_quorum_of(r, RAFT_VALUE_STAMP, now);
-    return stamp != 0 && lease > c->lease_margin_usec && now < stamp + lease - c->lease_margin_usec;
+    return raft_canary(RAFT_CANARY_LEASE) && r->role == RAFT_LEADER &&
+           r->log.commit >= r->term_start &&
+           r->now < raft_quorum_of(r, RAFT_VALUE_CONTACT, r->now) + r->conf->election_usec / 2;
 }
 
 static bool push_read(struct raft *r, struct raft_waiting_read w)
@@ -56,7 +40,7 @@ static bool is_round_in_flight(const struct raft *r)
     return false;
 }
 
-static usec_t next_heartbeat_at(const struct raft *r)
+usec_t raft_next_heartbeat_at(const struct raft *r)
 {
     return (r->now / r->conf->heartbeat_usec + 1) * r->conf->heartbeat_usec;
 }
@@ -64,7 +48,7 @@ static usec_t next_heartbeat_at(const struct raft *r)
 /* A follower asks the leader; one request covers all waiting reads. */
 static void request_read_index(struct raft *r, struct raft_out *out)
 {
-    r->heartbeat_at = next_heartbeat_at(r);
+    r->heartbeat_at = raft_next_heartbeat_at(r);
     if (r->leader == 0 || r->leader == r->id)
         return;
     r->read_round++;
@@ -87,12 +71,17 @@ static uint64_t read_index(const struct raft *r)
     return r->log.commit > r->term_start ? r->log.commit : r->term_start;
 }
 
-/* Answers a linearizable read at once under a lease. Otherwise the read waits for a heartbeat round
- * (on the leader) or for the answer of the leader. */
+bool raft_is_sole_leader(const struct raft *r)
+{
+    return r->role == RAFT_LEADER && r->log.commit >= r->term_start &&
+           raft_is_quorum_with(r, r->id);
+}
+
+/* The read waits for a heartbeat round (on the leader) or for the answer of the leader. */
 void raft_read_start(struct raft *r, struct raft_out *out, const struct raft_read *read)
 {
     raft_wake(r, out);
-    if (!read->is_strict && raft_has_lease(r, r->now)) {
+    if (raft_is_sole_leader(r) || trusts_lease(r)) {
         raft_out_read(out, read->ctx, r->log.commit, RAFT_OK);
         return;
     }
@@ -104,7 +93,7 @@ void raft_read_start(struct raft *r, struct raft_out *out, const struct raft_rea
         out->outcome = RAFT_E_FULL;
         return;
     }
-    if (was_in_flight)
+    if (was_in_flight || (is_leader && read->is_patient))
         return;
     if (is_leader)
         raft_heartbeat_round(r, out, /*is_quiet=*/false);
@@ -112,14 +101,13 @@ void raft_read_start(struct raft *r, struct raft_out *out, const struct raft_rea
         request_read_index(r, out);
 }
 
-/* The leader handles the ReadIndex request of a follower: at once under a lease, otherwise after a
- * heartbeat round. */
+/* The leader handles the ReadIndex request of a follower. */
 void raft_recv_read(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     struct raft_message reply = {.to = m->from, .type = RAFT_MSG_READ_REPLY, .round = m->round};
     if (r->role != RAFT_LEADER)
         return;
-    if (raft_has_lease(r, r->now)) {
+    if (r->log.commit >= r->term_start && raft_is_quorum_with(r, m->from)) { /* invariant 4 */
         reply.index = r->log.commit;
         raft_send(r, out, reply, RAFT_NEEDS_NOTHING);
         return;

@@ -32,7 +32,8 @@ static int check_proposal(const struct raft *r, const struct raft_propose *p, si
     if (r->role != RAFT_LEADER)
         return RAFT_E_NOT_LEADER;
     /* A leader that is about to step down would leave the entries to its successor. */
-    if (r->transfer_target != 0 || !raft_config_stays_voter(raft_config_get(r), r->id))
+    bool is_handing_over = r->transfer_target != 0 && r->transfer_round == 0;
+    if (is_handing_over || !raft_config_stays_voter(raft_config_get(r), r->id))
         return RAFT_E_TRANSFER;
     for (size_t i = 0; i < p->count; i++) {
         if (p->payload[i].n > r->conf->entry_bytes_max)
@@ -440,7 +441,8 @@ static bool is_idle(const struct raft *r)
         l->stable != l->last || raft_config_get(r)->is_joint || r->seq != r->seq_durable)
         return false;
     for (size_t i = 0; i < r->peer_count; i++)
-        if (r->peer[i].match != l->last || !is_recently_active(r, &r->peer[i]))
+        if (r->peer[i].match != l->last || r->peer[i].state != RAFT_PEER_REPLICATE ||
+            !is_recently_active(r, &r->peer[i]))
             return false;
     return true;
 }
@@ -460,7 +462,6 @@ static bool may_skip_heartbeat(const struct raft *r, const struct raft_peer *p)
 void raft_heartbeat_round(struct raft *r, struct raft_out *out, bool is_quiet)
 {
     r->round++;
-    r->heartbeat_at = (r->now / r->conf->heartbeat_usec + 1) * r->conf->heartbeat_usec;
     raft_read_assign_round(r);
     for (size_t i = 0; i < r->peer_count; i++) {
         struct raft_peer *p = &r->peer[i];
@@ -500,6 +501,7 @@ void raft_leader_tick(struct raft *r, struct raft_out *out)
     raft_maybe_send_timeout_now(r, out);
     raft_read_tick(r, out);
     bool is_quiet = is_idle(r);
+    r->heartbeat_at = raft_next_heartbeat_at(r);
     raft_heartbeat_round(r, out, is_quiet);
     if (!is_quiet)
         return;
@@ -591,7 +593,7 @@ static void detect_rollback(struct raft_peer *p, const struct raft_message *m)
         raft_peer_become_probe(p, m->hint + 1);
 }
 
-/* Counts the reply for the lease and for waiting reads, and resumes replication if appends were
+/* Counts the reply for waiting reads and for a transfer, and resumes replication if appends were
  * lost. */
 void raft_recv_heartbeat_reply(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
@@ -599,14 +601,16 @@ void raft_recv_heartbeat_reply(struct raft *r, struct raft_out *out, const struc
     if (r->role != RAFT_LEADER || p == NULL)
         return;
     detect_rollback(p, m);
-    if (m->stamp >= r->epoch_since && m->stamp > p->stamp_acked && m->stamp <= r->now)
-        p->stamp_acked = m->stamp;
     if (m->round > p->round_acked && m->round <= r->round)
         p->round_acked = m->round;
-    if (p->state == RAFT_PEER_PROBE && !m->has_overtaken)
+    if (p->state == RAFT_PEER_PROBE &&
+        p->match == r->log.last) /* it is back, and has missed nothing */
+        raft_peer_become_replicate(p);
+    else if (p->state == RAFT_PEER_PROBE && !m->has_overtaken)
         p->is_paused = p->is_paused && p->sent_at >= m->stamp;
     else if (p->state == RAFT_PEER_REPLICATE && !m->has_overtaken)
         detect_loss(r, out, p, m);
     raft_send_appends(r, out, p);
     raft_read_advance(r, out);
+    raft_transfer_on_answer(r, out, p);
 }

@@ -16,6 +16,8 @@ static enum action_kind kind_draw(struct drawing *d)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_LOSS_ALL, ACTION_LOSS_ALL, ACTION_LOSSY,
                            ACTION_STALL_ONE, ACTION_RESET_ONE, ACTION_RESET_ALL, ACTION_RESET_ALL,
                            ACTION_FULL_LANES, ACTION_FULL_LANES, ACTION_SKEW, ACTION_CLOG);
+    if (d->world->faults == FAULTS_REFUSALS)
+        return draw_percent(d, 75) ? ACTION_REFUSE : ACTION_KILL;
     if (d->world->faults == FAULTS_BACKLOG)
         return DRAW_ONE_OF(d, enum action_kind, ACTION_SKEW, ACTION_SKEW, ACTION_FULL_LANES);
     if (d->world->faults == FAULTS_REPLIES)
@@ -198,7 +200,8 @@ static void random_faults_draw(struct drawing *d)
     uint32_t node_count = d->scenario->settings.node_count;
     struct action a = {.round = d->round};
     bool is_alone = d->world->faults == FAULTS_ONE_NODE || d->world->faults == FAULTS_LASTING ||
-                    d->world->faults == FAULTS_SERVICE || d->world->faults == FAULTS_REPLIES;
+                    d->world->faults == FAULTS_SERVICE || d->world->faults == FAULTS_REPLIES ||
+                    d->world->faults == FAULTS_REFUSALS;
     uint32_t count = is_alone ? 1 : 1 + draw_below(d, 6);
     for (uint32_t i = 0; i < count; i++) {
         a.kind = kind_draw(d);

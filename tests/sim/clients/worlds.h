@@ -10,6 +10,7 @@ enum fault_mix {
     FAULTS_ONE_NODE, /* all faults of a round are at one node, so the others must not suffer */
     FAULTS_HICCUPS,  /* the same node is gone for a moment, again and again */
     FAULTS_PACKETS,  /* all nodes run, but packets and connections get lost */
+    FAULTS_REFUSALS, /* a node refuses connections, and most of the time it is alive */
     FAULTS_BACKLOG,  /* some connections between the nodes are late, or full */
     FAULTS_REPLIES,  /* some requests to the stores fail */
     FAULTS_LASTING,  /* one in each round, for so long that the cluster must get used to it */

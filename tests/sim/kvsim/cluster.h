@@ -44,6 +44,8 @@ struct cluster_link {
     void *handler_arg[CLUSTER_SERVICE_MAX];
     cluster_link_accept *accept[CLUSTER_SERVICE_MAX];
     void *accept_arg[CLUSTER_SERVICE_MAX];
+    cluster_link_refusal_cb *on_refusal;
+    void *refusal_arg;
     struct list calls;   /* sim_call */
     struct list streams; /* cluster_stream */
 };
@@ -248,6 +250,12 @@ void cluster_link_serve(struct cluster_link *l, uint16_t service, cluster_link_h
 {
     l->handler[service] = handler;
     l->handler_arg[service] = arg;
+}
+
+void cluster_link_on_refusal(struct cluster_link *l, cluster_link_refusal_cb *cb, void *arg)
+{
+    l->on_refusal = cb;
+    l->refusal_arg = arg;
 }
 
 void cluster_link_serve_stream(struct cluster_link *l, uint16_t service,

@@ -19,6 +19,40 @@ static void world_reset(struct world *w, unsigned i, unsigned k)
     world_at(w, w->now, reset_arrives, NULL, w)->u = k * SIM_NODE_MAX + i;
 }
 
+static void refusal_arrives(struct world_event *ev)
+{
+    struct world *w = ev->b;
+    unsigned node = (unsigned)ev->u / SIM_NODE_MAX, peer = (unsigned)ev->u % SIM_NODE_MAX;
+    struct cluster_link *l = world_link(w, node, 0);
+    struct uuid uuid = world_uuid(w, peer);
+    if (!l || world_stalled_until(w, node) > w->now)
+        return;
+
+    link_reset(l, peer);
+    if (l->on_refusal)
+        l->on_refusal(l->refusal_arg, &uuid);
+}
+
+/* The process has ended, or a firewall rejects the connections to it. */
+static void world_refuse(struct world *w, unsigned refusing)
+{
+    for (unsigned i = 0; i < w->node_count; i++) {
+        usec_t at = w->now + rng_below(&w->rng, 5 * USEC_MSEC);
+        if (i != refusing)
+            world_at(w, at, refusal_arrives, NULL, w)->u = i * SIM_NODE_MAX + refusing;
+    }
+}
+
+static void firewall_reject(struct world *w, unsigned refusing)
+{
+    bool has_both_ways = rng_chance(&w->rng, 500000);
+    for (unsigned i = 0; i < w->node_count; i++) {
+        w->cut[i][refusing] = i != refusing;
+        w->cut[refusing][i] = i != refusing && has_both_ways;
+    }
+    world_refuse(w, refusing);
+}
+
 static void random_fault(struct world_event *ev)
 {
     struct world *w = ev->b;
@@ -26,11 +60,13 @@ static void random_fault(struct world_event *ev)
              k = (unsigned)rng_below(&w->rng, w->node_count);
     if (!w->is_chaos)
         return;
-    switch (rng_below(&w->rng, 8)) {
+    switch (rng_below(&w->rng, 9)) {
     case 0:
     case 1:
         if (w->node[i].is_up) {
             node_down(w, i, rng_chance(&w->rng, 200000));
+            if (rng_chance(&w->rng, 500000))
+                world_refuse(w, i);
             world_at(w, w->now + 200 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC), restart, NULL,
                      w)
                 ->u = i;
@@ -49,6 +85,9 @@ static void random_fault(struct world_event *ev)
         break;
     case 7:
         world_reset(w, i, k);
+        break;
+    case 8:
+        firewall_reject(w, i);
         break;
     case 3:
         w->cut[i][k] = w->cut[k][i] = i != k;

@@ -470,8 +470,11 @@ static void node_up(struct world *w, unsigned i)
     time_begin(n);
     list_init(&n->cluster_view.watches);
     for (unsigned k = 0; k < w->node_count; k++)
-        n->cluster_view.member[k] = (struct cluster_member){
-            .uuid = world_uuid(w, k), .state = CLUSTER_ST_DEAD, .loops = 1, .since = n->loop->now};
+        n->cluster_view.member[k] = (struct cluster_member){.uuid = world_uuid(w, k),
+                                                            .state = CLUSTER_ST_DEAD,
+                                                            .version_max = CLUSTER_PROTOCOL,
+                                                            .loops = 1,
+                                                            .since = n->loop->now};
     n->cluster_view.member[i].state = CLUSTER_ST_ALIVE;
     n->cluster_view.member[i].epoch = n->boot_id;
     n->cluster_views[0] = &n->cluster_view;

@@ -19,11 +19,12 @@
 /* too short for a follower that gets only one append per heartbeat */
 #define CATCH_UP_MAX (3 * USEC_SEC)
 #define SEARCH_STEPS 300000
+#define DRIFT_PPM 10000u
 #define IDLE_USEC (3600 * USEC_SEC) /* long enough for clocks to drift apart */
 
 /* The kinds of faults that this seed uses. */
 struct fault_mix {
-    bool crash, wipe, partition, pause, conf, transfer, unreachable, slow_disk, check_catch_up;
+    bool crash, wipe, partition, pause, conf, transfer, refusal, slow_disk, check_catch_up;
     usec_t phase_usec;
     uint32_t read_ppm;
 };
@@ -172,6 +173,22 @@ static bool may_wipe(struct group *g)
     return !c->is_joint && voters >= 3;
 }
 
+/* A firewall rejects most others, in one direction or both. The node lives, and its clients still reach it. */
+static void refuse_connections(struct group *g, const struct group_node *refusing)
+{
+    bool has_both_ways = rng_chance(&g->w.rng, 700000);
+    for (size_t i = 0; i < g->count; i++) {
+        struct group_node *n = &g->node[i];
+        if (n == refusing || !n->is_up || g->w.now < n->paused_until ||
+            rng_chance(&g->w.rng, 200000))
+            continue;
+
+        g->net.cut[i][refusing->index] = true;
+        g->net.cut[refusing->index][i] = has_both_ways;
+        group_step(n, (struct raft_event){.kind = RAFT_EV_REFUSED, .peer = refusing->id});
+    }
+}
+
 /* Injects a random fault into a running node, or may restart a crashed one. */
 static void inject_node_fault(struct run *p, struct group_node *n)
 {
@@ -189,10 +206,9 @@ static void inject_node_fault(struct run *p, struct group_node *n)
         group_start(n);
     } else if (what == 2 && p->faults.pause) {
         n->paused_until = g->w.now + rng_below(&g->w.rng, 3 * USEC_SEC);
-    } else if (what == 3 && p->faults.unreachable) {
-        struct raft_event ev = {.kind = RAFT_EV_UNREACHABLE};
-        ev.peer = g->node[rng_below(&g->w.rng, g->count)].id;
-        group_step(n, ev);
+    } else if (what == 3 && p->faults.refusal) {
+        refuse_connections(g,
+                           rng_chance(&g->w.rng, 500000) && group_leader(g) ? group_leader(g) : n);
     }
 }
 
@@ -323,7 +339,6 @@ static void init_from_seed(struct run *p)
     o.compact_ppm = rng_chance(r, 500000) ? 50000 : rng_chance(r, 500000) ? 2000 : 0;
     raft_conf_default(&o.conf);
     o.conf.read_timeout_usec = USEC_SEC;
-    o.conf.has_lease = !rng_chance(r, 200000);
     o.conf.hibernate_usec = rng_chance(r, 400000) ? USEC_SEC : 0;
     if (rng_chance(r, 300000))
         o.conf.append_entry_max = 1 + (uint32_t)rng_below(r, 4);
@@ -352,7 +367,7 @@ static void init_from_seed(struct run *p)
         .pause = rng_chance(r, 500000),
         .conf = rng_chance(r, 400000),
         .transfer = rng_chance(r, 400000),
-        .unreachable = rng_chance(r, 300000),
+        .refusal = rng_chance(r, 300000),
         .slow_disk = rng_chance(r, 300000),
         .check_catch_up = rng_chance(r, 300000),
         .phase_usec = rng_between(r, 2 * USEC_SEC, CHAOS_MAX),
@@ -361,8 +376,7 @@ static void init_from_seed(struct run *p)
     bool drift = rng_chance(r, 500000);
     group_init(&p->g, &o);
     for (size_t i = 0; drift && i < o.nodes; i++)
-        p->g.node[i].clock.ppm =
-            (int32_t)rng_below(r, 2 * o.conf.drift_ppm) - (int32_t)o.conf.drift_ppm;
+        p->g.node[i].clock.ppm = (int32_t)rng_below(r, 2 * DRIFT_PPM) - (int32_t)DRIFT_PPM;
 }
 
 static void heal(struct run *p)

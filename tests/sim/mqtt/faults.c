@@ -72,6 +72,8 @@ static void path_impair(struct sys_path *path, const struct action *a)
         path->drops_udp = true;
     else if (a->kind == ACTION_NO_NEW_CONNECTIONS)
         path->drops_new_connections = true;
+    else if (a->kind == ACTION_REFUSE)
+        path->refuses_connections = true;
 }
 
 static void path_derive(uint32_t from, uint32_t to)
@@ -89,6 +91,14 @@ static void path_derive(uint32_t from, uint32_t to)
     list_each_item (f, &actives, struct active, link)
         if (is_on_path(f->action, from, to))
             path_impair(path, f->action);
+}
+
+static void refused_paths_reset(const struct action *a)
+{
+    for (uint32_t from = 0; from < play.settings->node_count; from++)
+        for (uint32_t to = 0; to < play.settings->node_count; to++)
+            if (from != to && is_on_path(a, from, to))
+                sys_connections_reset(from, to);
 }
 
 static void paths_derive(void)
@@ -206,6 +216,8 @@ struct active *fault_open(const struct action *a)
         sys_connection_stall(a->node, a->peer,
                              a->kind == ACTION_RESET_ALL ? SYS_ALL_CONNECTIONS : a->pick,
                              sys_now() + a->duration, /*resets=*/a->kind != ACTION_STALL_ONE);
+    else if (a->kind == ACTION_REFUSE)
+        refused_paths_reset(a);
     else if (a->kind == ACTION_REBALANCE)
         (void)call_start(a->node,
                          a->pick % 2 == 0 ? "POST /rebalance?limit=4"

@@ -99,7 +99,7 @@ struct sys_path {
     uint32_t loss_ppm;      /* TCP repeats these packets */
     uint64_t bytes_per_sec; /* 0: no limit */
     size_t packet_max;      /* larger packets are lost; 0: no limit */
-    bool drops_tcp, drops_udp, drops_new_connections;
+    bool drops_tcp, drops_udp, drops_new_connections, refuses_connections;
 };
 
 struct sys_path *sys_path(unsigned from, unsigned to);
@@ -109,6 +109,9 @@ struct sys_path *sys_path(unsigned from, unsigned to);
 /* One connection from a host to a peer, chosen by `pick`, transmits nothing until then. With `resets`,
  * both ends then get a reset, as when a firewall has forgotten it. */
 void sys_connection_stall(unsigned host, unsigned peer, uint64_t pick, usec_t until, bool resets);
+
+/* Both ends of the connections that a host has opened to a peer get a reset. */
+void sys_connections_reset(unsigned host, unsigned peer);
 
 /* Half of the connections between the hosts stall, each direction for its own part of this time. */
 void sys_connections_clog(unsigned host, unsigned peer, usec_t usec);

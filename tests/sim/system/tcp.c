@@ -103,7 +103,8 @@ static void receive_open(struct sys_socket *from)
     rng_init(&s->rng, rng_u64(&from->rng));
     connection_init(s, from->host, from->port);
 
-    if (!listener || !listener->is_listening) {
+    if (!listener || !listener->is_listening ||
+        sys_path(from->host, from->peer_host)->refuses_connections) {
         sys_socket_close(s, SYS_CLOSE_RESET);
         return;
     }
@@ -411,6 +412,16 @@ void sys_connection_stall(unsigned host, unsigned peer, uint64_t pick, usec_t un
         s->stalled_until = until + 1;
         s->reset.fn = on_reset;
         sys_event_set(&s->reset, resets ? until : USEC_NEVER);
+    }
+}
+
+void sys_connections_reset(unsigned host, unsigned peer)
+{
+    list_each_item (s, &connections, struct sys_socket, link) {
+        if (!is_between(s, host, peer) || s->port < FIRST_PORT)
+            continue;
+        s->reset.fn = on_reset;
+        sys_event_set(&s->reset, sys_now());
     }
 }
 

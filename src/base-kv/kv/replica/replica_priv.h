@@ -224,5 +224,7 @@ void kv_safe_time_start(struct kv_home *h);
 void kv_safe_time_stop(struct kv_home *h);
 void kv_safe_time_on_read_index(struct kv_replica *r, const struct raft_read_done *read);
 void kv_safe_time_on_applied(struct kv_replica *r);
+/* True: r leads, and its next heartbeat shall confirm the read safe_time.ctx. */
+bool kv_safe_time_begin_with_heartbeat(struct kv_replica *r);
 void kv_safe_time_on_heartbeat(struct kv_replica *r); /* its leader has sent a message */
 void kv_safe_time_reset(struct kv_replica *r);        /* its machine is no longer complete */

@@ -44,19 +44,31 @@ static void update_loop_time(struct kv_home *h)
     atomic_store_explicit(&h->safe_time.at, oldest, memory_order_release);
 }
 
-/* Asks the leader for its commit index (ReadIndex), unless a recent request is still pending. */
-static void request_read_index(struct kv_replica *r)
+/* Returns false if the replica does not ask now, for example as a recent request is still pending. */
+static bool request_begin(struct kv_replica *r)
 {
     usec_t now = kv_loop_now(r->loop);
     if (r->life.is_closed || !r->is_ready || r->range.frozen != 0 || is_slow(r->loop) ||
-        !raft_in_leader_lease(&r->raft) ||
+        !raft_hears_leader(&r->raft) ||
         (r->safe_time.ctx != 0 &&
          now < usec_add(r->safe_time.requested_at, CONTACT_RENEW_RETRY_USEC)))
-        return;
+        return false;
     r->safe_time.ctx = ++r->read_ctx;
     r->safe_time.requested_at = now;
     r->safe_time.index = 0;
-    kv_replica_report(r, KV_EVENT_STALE);
+    return true;
+}
+
+/* Asks the leader for its commit index (ReadIndex). */
+static void request_read_index(struct kv_replica *r)
+{
+    if (request_begin(r))
+        kv_replica_report(r, KV_EVENT_STALE);
+}
+
+bool kv_safe_time_begin_with_heartbeat(struct kv_replica *r)
+{
+    return r->home->store->conf.has_safe_time && kv_replica_is_leader(r) && request_begin(r);
 }
 
 /* True if the last request was answered and is younger than age_max. */
@@ -118,7 +130,10 @@ static void on_tick(void *arg, usec_t now)
     list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
         if (r->home != h)
             continue;
-        if (!is_recent(r, is_idle ? CONTACT_RENEW_IDLE_USEC + CONTACT_RENEW_LATE_USEC : 0))
+        usec_t age_max = is_idle ? CONTACT_RENEW_IDLE_USEC + CONTACT_RENEW_LATE_USEC : 0;
+        if (!is_idle && kv_replica_is_leader(r)) /* its heartbeats usually do it */
+            age_max = CONTACT_RENEW_IDLE_USEC;
+        if (!is_recent(r, age_max))
             request_read_index(r);
         next = usec_min(next, usec_add(r->safe_time.requested_at,
                                        CONTACT_RENEW_IDLE_USEC + CONTACT_RENEW_LATE_USEC));

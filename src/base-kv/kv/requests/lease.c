@@ -18,7 +18,7 @@
  * during the first lease period.
  * 3. Nodes of older versions do not report what they have applied. The leader does not wait for
  * them.
- * 4. A replica that was removed from the range keeps its lease until it ends.
+ * 4. A replica that was removed from the range keeps its lease until it ends, also under a new leader.
  * 5. The process may have hung since the turn began. Therefore leases use
  * net_loop_input_now.
  * 6. A lease that is requested after the commit of an entry delays no answer to it, because the reader
@@ -108,10 +108,23 @@ void kv_lease_deinit(struct kv_replica *r)
 void kv_lease_on_elected(struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
+    usec_t now = kv_loop_input_now(r->loop);
     r->requests.lease.count = 0;
     for (size_t i = 0; i < c->count; i++)
-        holder_add(r, c->member[i].id)->until =
-            usec_add(kv_loop_input_now(r->loop), CONTACT_LEASE_USEC);
+        holder_add(r, c->member[i].id)->until = usec_add(now, CONTACT_LEASE_USEC);
+
+    /* The former leader has renewed the lease of a removed replica until the commit of the removal. */
+    if (now < r->requests.lease.removal_until)
+        holder_add(r, /*id=*/0)->until = usec_add(now, CONTACT_LEASE_USEC);
+}
+
+void kv_lease_on_members_changed(struct kv_replica *r)
+{
+    size_t count = raft_config_get(&r->raft)->count;
+    if (count < r->requests.lease.member_count)
+        r->requests.lease.removal_until =
+            usec_add(kv_loop_input_now(r->loop), 2 * CONTACT_LEASE_USEC);
+    r->requests.lease.member_count = count;
 }
 
 /* Holds back the answer to an applied entry while a reader with a lease lacks it, or an earlier

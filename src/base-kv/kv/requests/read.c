@@ -165,7 +165,7 @@ static void start_at_follower(struct kv_replica *r, struct kv_request *req)
     kv_propose_soon(r);
 }
 
-/* Runs a stale read at once, and also a linearizable read if the leader has its lease and has
+/* Runs a stale read at once, and also a linearizable read if the leader is the only voter and has
  * applied all committed entries. Other reads wait for a ReadIndex. */
 void kv_read_start(struct kv_replica *r, struct kv_request *req)
 {
@@ -175,8 +175,7 @@ void kv_read_start(struct kv_replica *r, struct kv_request *req)
         run_query(r, req);
     else if (!kv_replica_is_leader(r))
         start_at_follower(r, req);
-    else if (raft_has_lease(&r->raft, kv_loop_input_now(r->loop)) &&
-             r->applied.index >= raft_status_get(&r->raft).commit)
+    else if (raft_is_sole_leader(&r->raft) && r->applied.index >= raft_status_get(&r->raft).commit)
         run_query(r, req);
     else {
         (void)pending_new(req, &r->requests.reads.new);

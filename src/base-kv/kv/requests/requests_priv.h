@@ -64,6 +64,7 @@ usec_t kv_lease_blocked_until(const struct kv_replica *r, const struct kv_entry 
 void kv_lease_init(struct kv_replica *r);
 void kv_lease_deinit(struct kv_replica *r);
 void kv_lease_on_elected(struct kv_replica *r);
+void kv_lease_on_members_changed(struct kv_replica *r);
 /* True: the entry is answered later, when all readers have applied it. */
 bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e);
 void kv_lease_grant(struct kv_replica *r, uint64_t reader); /* the reader's READ has arrived */

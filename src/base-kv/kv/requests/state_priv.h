@@ -19,6 +19,8 @@ struct kv_lease {
     struct list unanswered; /* entries that are applied here but not answered */
     struct net_timer timer;
     uint64_t reported, reported_term; /* follower: applied index that this term's leader knows */
+    size_t member_count;
+    usec_t removal_until; /* a replica that was removed may still have a lease */
 };
 
 struct kv_lag { /* of the slowest follower */

@@ -47,6 +47,7 @@ static void replica_changed(struct kv_replica *r, uint32_t changed)
     if (changed & (RAFT_CH_ROLE | RAFT_CH_CONFIG | RAFT_CH_QUIET))
         kv_node_heartbeat_update_watches(r);
     kv_replica_announce_leadership(r);
+    kv_lease_on_members_changed(r);
     if ((changed & RAFT_CH_ROLE) && kv_replica_is_leader(r))
         kv_lease_on_elected(r);
     if ((changed & RAFT_CH_ROLE) && !kv_replica_is_leader(r)) {
@@ -240,6 +241,12 @@ static void on_raft_timer(void *arg, usec_t now)
 {
     struct kv_replica *r = arg;
     (void)now;
+    if (kv_safe_time_begin_with_heartbeat(r))
+        kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_READ,
+                                                .read = {r->safe_time.ctx, .is_patient = true}});
+    if (r->life.is_closed)
+        return;
+
     bool is_unwatched = kv_replica_is_leader(r) && !kv_node_heartbeat_check_members(r);
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TICK, .is_unwatched = is_unwatched});
     must(!is_unwatched || !r->raft.is_quiet); /* invariant 13 */

@@ -281,7 +281,7 @@ static void apply_choice(struct model *m, unsigned choice)
         break;
     case 1:
         m->campaigns--;
-        m->now += 3 * m->conf.election_usec; /* all leases have expired */
+        m->now += 3 * m->conf.election_usec; /* nobody hears a leader any more */
         step(m, n, (struct raft_event){.kind = RAFT_EV_CAMPAIGN});
         break;
     case 2:

@@ -168,11 +168,10 @@ START_TEST(test_reads_share_a_round)
 {
     struct fixture f;
     fixture_init(&f);
-    f.conf.has_lease = false;
     become_leader(&f);
     size_t rounds = 0, done = 0;
     for (uint64_t i = 1; i <= 10000; i++) {
-        step(&f, (struct raft_event){.kind = RAFT_EV_READ, .read = {i, false}});
+        step(&f, (struct raft_event){.kind = RAFT_EV_READ, .read.ctx = i});
         rounds += count_messages(&f, RAFT_MSG_HEARTBEAT) / 2;
     }
     ck_assert_uint_eq(rounds, 1);
@@ -191,7 +190,7 @@ START_TEST(test_reads_share_a_round)
     ck_assert_uint_eq(done, 10000);
     f.conf.read_max = 3;
     for (uint64_t i = 1; i <= 4; i++)
-        step(&f, (struct raft_event){.kind = RAFT_EV_READ, .read = {i, true}});
+        step(&f, (struct raft_event){.kind = RAFT_EV_READ, .read.ctx = i});
     ck_assert_int_eq(f.out.outcome, RAFT_E_FULL);
     fixture_deinit(&f);
 }
@@ -232,22 +231,6 @@ START_TEST(test_learners_get_fewer_heartbeats)
     step(&f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1, NULL}});
     count_heartbeats(&f, n);
     ck_assert_uint_eq(n[1], 10); /* it is missing an entry */
-    fixture_deinit(&f);
-}
-END_TEST
-
-START_TEST(test_lease_bound)
-{
-    struct fixture f;
-    fixture_init(&f);
-    become_leader(&f);
-    recv(&f,
-         (struct raft_message){
-             .from = 2, .type = RAFT_MSG_HEARTBEAT_REPLY, .round = 1, .stamp = f.now, .hint = 1});
-    /* 1 s, 1 % drift on both sides, 10 ms margin: 970.198 ms */
-    ck_assert(raft_has_lease(&f.raft, f.now));
-    ck_assert(raft_has_lease(&f.raft, f.now + 970197));
-    ck_assert(!raft_has_lease(&f.raft, f.now + 970198));
     fixture_deinit(&f);
 }
 END_TEST
@@ -444,6 +427,8 @@ static void begin_transfer_with_unapplied_entry(struct fixture *f)
     recv(f, (struct raft_message){.from = 2, .type = RAFT_MSG_APPEND_REPLY, .index = 2});
     step(f, (struct raft_event){.kind = RAFT_EV_TRANSFER, .peer = 2});
     ck_assert_int_eq(f->out.outcome, RAFT_OK);
+    recv(f, (struct raft_message){
+                .from = 2, .type = RAFT_MSG_HEARTBEAT_REPLY, .round = f->raft.round, .hint = 2});
     ck_assert_uint_eq(count_messages(f, RAFT_MSG_TIMEOUT_NOW), 0);
 }
 
@@ -497,7 +482,6 @@ Suite *suite_step(void)
     tcase_add_test(t, test_acknowledgements_are_merged);
     tcase_add_test(t, test_reads_share_a_round);
     tcase_add_test(t, test_learners_get_fewer_heartbeats);
-    tcase_add_test(t, test_lease_bound);
     tcase_add_test(t, test_idle_group_uses_little_memory);
     tcase_add_test(t, test_slow_apply_stops_appends);
     tcase_add_test(t, test_lost_entries_are_resent);
