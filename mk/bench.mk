@@ -16,7 +16,7 @@ bench-items: all ## memory and processor time per subscription, session, retaine
 bench-growth: all ## a publish with ten times the subscriptions; each packet, route, page and failure with 100000 and 1000000 devices
 	@scripts/bench/items --growth && scripts/bench/fleet
 bench-failover: all ## how long clients wait when one of three nodes is killed, hangs, is cut off or is sick (root)
-	@scripts/bench/failover
+	@scripts/bench/crash && scripts/bench/failover
 bench-return: all $(B)/bench/devices ## how DEVICES=15000 with TLS return after a kill, a stop and a power cut; their cost beside mosquitto
 	@scripts/bench/return $(DEVICES)
 bench-sites: all ## latency with 2 to 90 ms between three nodes (root)
