@@ -43,6 +43,20 @@ size_t count_requests_until(struct request *const *requests, size_t count, usec_
     return first;
 }
 
+/* LIMITS, "How long a publish waits": a CONNECT waits for "the last messages of its client's previous
+ * connection". So these may take for as long as the client tries in vain to connect. */
+static usec_t last_packets_until(const struct connection *c, usec_t at)
+{
+    for (const struct connection *later = c->next; later; later = later->next) {
+        if (later->connect->at > usec_add(at, MODEL_PROMPT_USEC))
+            break;
+        at = usec_max(at, usec_min(later->accepted_at, later->ended_at));
+        if (later->session)
+            break;
+    }
+    return at;
+}
+
 usec_t turn_at(const struct connection *c, usec_t sent_at)
 {
     size_t count = count_requests_until(c->requests.at, c->requests.count, sent_at);
@@ -53,6 +67,8 @@ usec_t turn_at(const struct connection *c, usec_t sent_at)
     else if (at == USEC_NEVER)
         at =
             usec_add(c->ended_at, !c->session && may_be_throttled(c) ? MODEL_THROTTLE_USEC_MAX : 0);
+    if (is_last && c->session && c->last_packet_count > 0)
+        at = last_packets_until(c, usec_max(at, sent_at));
     return usec_max(sent_at, at);
 }
 
