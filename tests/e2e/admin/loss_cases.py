@@ -5,7 +5,8 @@ import time
 
 from api import ADMIN, OPERATE, api_get, api_node, api_request, wait_detached, with_api
 from case_runner import slow
-from clusters import assert_voter_count, cluster_with_api
+from clients import connected, subscribed
+from clusters import assert_voter_count, cluster_with_api, wait_three_voters
 from ctl import checked_output, ctl
 from logs import log_of
 from mqtt import PUBLISH, Client
@@ -72,7 +73,7 @@ def test_drops_raise_an_alarm_with_their_clients(w):
     nodes = w.cluster(3, prepare=lambda n: (n.edit("data_dir", "tenants : { default : { SessionInboxSize = 5; }; };\ndata_dir"),
                                             ports.append(with_api(n))))
     absent(nodes[0], ports[0], "away", "a")
-    connected = subscriber(nodes[1], odd, "b", window=1)
+    online = subscriber(nodes[1], odd, "b", window=1)
     publish(nodes[2], "a", 20, qos=0)
     retry(lambda: assert_equal([(d["clientId"], d["count"], d["qos0"]) for d in api_get(ports[0], "/drops")["drops"]], [("away", 15, True)]))
     assert drop_alarms(ports[0]) == {}, "QoS 0 raises no alarm"
@@ -96,7 +97,7 @@ def test_drops_raise_an_alarm_with_their_clients(w):
     assert logged(nodes, "for a connected client: an operator purged the queue") == 5
     retry(lambda: assert_equal(sum(sum(n["dropped"]) for n in api_get(ports[0], "/history")["nodes"]), 37))
     retry(lambda: assert_equal(sum(n["queued"][-1] for n in api_get(ports[0], "/history")["nodes"]), 10))
-    connected.drop()
+    online.drop()
 
 
 def test_queues_are_ranked_shown_and_purged(w):
@@ -219,3 +220,16 @@ def test_drops_outside_queues_are_counted(w):
     assert c.publish("narrow", "x", 1) == 0
     retry(lambda: assert_equal(logged(nodes, "could not be stored tenant=default client_id=only"), 1))
     clean.drop()
+
+
+def test_messages_for_a_killed_node_count_once(w):
+    """The nodes also keep reports of these messages for it, which are no messages."""
+    ports = []
+    nodes = w.cluster(3, prepare=lambda n: ports.append(with_api(n)))
+    wait_three_voters(nodes)
+    display, meter = subscribed(nodes[0], "reading", 1), connected(nodes[1])
+    nodes[0].kill()
+    for _ in range(20):
+        meter.publish("reading", "x", 1)
+    assert 0 < sum(d["count"] for d in api_get(ports[1], "/drops")["drops"]) <= 20
+    display.drop()

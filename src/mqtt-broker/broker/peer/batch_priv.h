@@ -13,6 +13,7 @@ struct broker_peer_message {
         uint64_t from_conn_id; /* without; 0: no client has published it */
     };
     uint32_t at, len; /* of its record in broker_peer_batch.bytes */
+    bool is_report;   /* of missed messages; nobody has published it */
 };
 
 struct broker_peer_batch {

@@ -346,6 +346,18 @@ static void record_loss(struct broker_forward *f, size_t count, bool is_qos0)
                                                       .is_qos0 = is_qos0});
 }
 
+static void record_losses(struct broker_forward *f, const struct broker_peer_batch *b)
+{
+    size_t awaited_count = 0, other_count = 0;
+    for (const struct broker_peer_message *m = b->message; m < b->message + b->message_count; m++) {
+        awaited_count += !m->is_report && m->ops != NULL;
+        other_count += !m->is_report && m->ops == NULL;
+    }
+
+    record_loss(f, awaited_count, /*is_qos0=*/false);
+    record_loss(f, other_count, /*is_qos0=*/true);
+}
+
 /* All batches for a failed process succeed, and the process learns of them if it comes back. */
 static void abandon_all(struct broker_forward *f)
 {
@@ -359,8 +371,7 @@ static void abandon_all(struct broker_forward *f)
     list_pop_each (b, &abandoned, struct broker_peer_batch, link) {
         if (b->message_count > 0)
             broker_missed_note(f, BROKER_MISSED_BY_ALL);
-        record_loss(f, b->awaited_count, /*is_qos0=*/false);
-        record_loss(f, b->message_count - b->awaited_count, /*is_qos0=*/true);
+        record_losses(f, b);
         batch_end(f, b);
     }
 }
@@ -431,7 +442,7 @@ static void remove_stale_messages(struct broker_forward *f)
             batch_end(f, b);
     }
 
-    record_loss(f, removed.lost->message_count, /*is_qos0=*/true);
+    record_losses(f, removed.lost);
     broker_peer_batch_free(removed.lost);
     broker_peer_batch_end(removed.overdue, BROKER_E_UNAVAILABLE);
     broker_peer_batch_end(removed.obsolete, BROKER_E_DISCARDED);

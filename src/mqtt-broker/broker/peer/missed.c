@@ -41,8 +41,9 @@ void broker_missed_add_report(struct broker_forward *f, enum broker_missed who,
     struct codec_msg msg = {
         .topic = STR("missed"), .payload = buf_str(&ago), .props = STR(""), .publisher = STR("")};
     struct broker_peer_record r = {.tenant = BROKER_PEER_MISSED, .qos = (uint8_t)who, .msg = &msg};
-    broker_peer_batch_add(b, &r,
-                          &(struct broker_peer_message){.ops = &ops, .arg = &f->missed[who]});
+    broker_peer_batch_add(
+        b, &r,
+        &(struct broker_peer_message){.ops = &ops, .arg = &f->missed[who], .is_report = true});
     buf_deinit(&ago);
 }
 
