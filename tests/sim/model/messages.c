@@ -117,13 +117,14 @@ static usec_t burst_until(const struct message *msg)
     return until;
 }
 
-/* A message behind a packet without an answer may wait long after its client has left. The CONNACK of the next
- * connection shows that the node is through. Returns 0 for other messages. */
+/* A packet without an answer shows that the node was behind when its client left. So the messages behind it, and
+ * those just before it, may wait long. The CONNACK of the next connection shows that the node is through.
+ * Returns 0 for other messages. */
 static usec_t backlog_until(const struct model *m, const struct message *msg)
 {
     const struct connection *c = msg->last_connection;
     if (c->ended_at == USEC_NEVER || !has_open_requests(c) ||
-        turn_at(c, msg->line->at) < c->ended_at)
+        usec_add(turn_at(c, msg->line->at), MODEL_PROMPT_USEC) < c->ended_at)
         return 0;
 
     usec_t until = next_quiet(m, c->ended_at);
