@@ -397,17 +397,19 @@ void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
         r->transfer_target = peer;
         r->transfer_sent = false;
         r->transfer_until = r->now + r->conf->election_usec;
+        r->transfer_is_answered = false;
         raft_heartbeat_round(r, out, /*is_quiet=*/false);
-        r->transfer_round = r->round;
     }
 }
 
+/* The answer to an earlier heartbeat counts too. A leader with a sick network has to be replaced, and
+ * its round trip may be longer than the time for a transfer. */
 void raft_transfer_on_answer(struct raft *r, struct raft_out *out, const struct raft_peer *p)
 {
-    if (p->id != r->transfer_target || r->transfer_round == 0 || p->round_acked < r->transfer_round)
+    if (p->id != r->transfer_target || r->transfer_is_answered)
         return;
 
-    r->transfer_round = 0;
+    r->transfer_is_answered = true;
     r->transfer_until = r->now + r->conf->election_usec;
     raft_maybe_send_timeout_now(r, out);
 }
@@ -418,7 +420,7 @@ void raft_transfer_on_answer(struct raft *r, struct raft_out *out, const struct 
 void raft_maybe_send_timeout_now(struct raft *r, struct raft_out *out)
 {
     struct raft_peer *p = r->transfer_target != 0 ? raft_peer_find(r, r->transfer_target) : NULL;
-    if (p == NULL || r->transfer_round != 0 || r->transfer_sent || p->match != r->log.last)
+    if (p == NULL || !r->transfer_is_answered || r->transfer_sent || p->match != r->log.last)
         return;
     if (r->log.applied < r->log.last && r->now + r->conf->election_usec / 2 < r->transfer_until)
         return;

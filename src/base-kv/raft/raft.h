@@ -444,11 +444,10 @@ struct raft {
     usec_t heartbeat_at;
     usec_t active_at; /* time of the last activity */
     uint64_t uncommitted_bytes;
-    uint64_t transfer_target; /* target of the leadership transfer; 0: none */
-    uint64_t
-        transfer_round; /* the heartbeat that the target must answer; 0: it has, and proposals are refused */
-    bool transfer_sent;    /* TIMEOUT_NOW was sent to the target */
-    usec_t transfer_until; /* time at which the transfer is given up */
+    uint64_t transfer_target;  /* target of the leadership transfer; 0: none */
+    bool transfer_is_answered; /* the target lives, and proposals are refused */
+    bool transfer_sent;        /* TIMEOUT_NOW was sent to the target */
+    usec_t transfer_until;     /* time at which the transfer is given up */
 
     struct raft_waiting_read *read;
     size_t read_count, read_cap;

@@ -32,7 +32,7 @@ static int check_proposal(const struct raft *r, const struct raft_propose *p, si
     if (r->role != RAFT_LEADER)
         return RAFT_E_NOT_LEADER;
     /* A leader that is about to step down would leave the entries to its successor. */
-    bool is_handing_over = r->transfer_target != 0 && r->transfer_round == 0;
+    bool is_handing_over = r->transfer_target != 0 && r->transfer_is_answered;
     if (is_handing_over || !raft_config_stays_voter(raft_config_get(r), r->id))
         return RAFT_E_TRANSFER;
     for (size_t i = 0; i < p->count; i++) {
