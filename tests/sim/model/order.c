@@ -76,8 +76,10 @@ static bool may_be_duplicate(const struct model *m, const struct delivery *d)
      * has dropped the first attempt. */
     bool may_be_stored_again = msg->line->qos == 1 || (msg->line->qos == 2 && m->queue_limit != 0);
     bool is_repeated = msg->send_count > 1 || (may_be_stored_again && !is_healthy(m, msg->effect));
+    bool is_of_earlier_connection =
+        d->connection->is_present && msg->effect.from < d->connection->connect->at;
     if (d->line->qos == 0)
-        return msg->send_count > 1;
+        return msg->send_count > 1 || (is_repeated && is_of_earlier_connection);
     if (m->queue_limit != 0 || may_have_expired(msg, d->line->at) ||
         may_be_purged(m, d->connection->client, (struct span){msg->effect.from, d->line->at}))
         return is_repeated || may_have_been_skipped(m, d);

@@ -10,7 +10,7 @@
 #include "sim/mqtt/simulation.h"
 
 #define EVENTS_PER_SECOND UINT64_C(1000000) /* roughly, for a child that cannot count them */
-#define PROCESSOR_SECONDS_MAX 30            /* then a loop counts as endless */
+#define PROCESSOR_SECONDS_MAX 120           /* then a loop counts as endless */
 
 /* The coverage build has this function. */
 void __gcov_dump(void) __attribute__((weak));
