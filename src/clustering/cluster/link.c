@@ -109,16 +109,12 @@ void cluster_link_stop(struct cluster_link *l)
 {
     l->is_closing = true;
     memset(l->service, 0, sizeof l->service);
-    while (l->conns.count > 0) {
-        size_t at = 0;
-        cluster_conn_free(map_next(&l->conns, &at));
-    }
+    for (size_t at = 0; l->conns.count > 0;)
+        cluster_conn_free(map_any(&l->conns, &at));
     list_each (&l->accepted, it)
         cluster_conn_free(container_of(it, struct link_conn, link));
-    while (l->calls.count > 0) {
-        size_t at = 0;
-        cluster_call_end(l, map_next(&l->calls, &at), CLUSTER_LINK_E_UNREACHABLE, STR(""));
-    }
+    for (size_t at = 0; l->calls.count > 0;)
+        cluster_call_end(l, map_any(&l->calls, &at), CLUSTER_LINK_E_UNREACHABLE, STR(""));
     cluster_parcels_stop(l);
 }
 

@@ -304,8 +304,6 @@ void cluster_stream_on_frame(struct link_conn *c, const struct link_head *h, str
 /* Closes all streams of a connection that has ended. */
 void cluster_streams_fail(struct link_conn *c, int outcome)
 {
-    while (c->streams.count > 0) {
-        size_t at = 0;
-        stream_close(map_next(&c->streams, &at), outcome, STR(""));
-    }
+    for (size_t at = 0; c->streams.count > 0;)
+        stream_close(map_any(&c->streams, &at), outcome, STR(""));
 }

@@ -519,7 +519,7 @@ void directory_claims_init(struct directory_loop *d)
 void directory_claims_drop(struct directory_loop *d)
 {
     size_t at = 0;
-    for (struct claim *claim; (claim = map_next(&d->claim, &at)) != NULL; at = 0)
+    for (struct claim *claim; (claim = map_any(&d->claim, &at)) != NULL;)
         claim_free(d, claim);
 }
 

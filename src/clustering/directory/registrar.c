@@ -458,7 +458,7 @@ void directory_registrar_drop_dead_owners(struct directory_loop *d)
 void directory_registrar_deinit(struct directory_loop *d)
 {
     size_t at = 0;
-    for (struct entry *e; (e = map_next(&d->entry, &at)) != NULL; at = 0) {
+    for (struct entry *e; (e = map_any(&d->entry, &at)) != NULL;) {
         kills_end(d, e, false);
         entry_free(d, e);
     }

@@ -152,3 +152,16 @@ void *map_next(const struct map *m, size_t *at)
     }
     return NULL;
 }
+
+/* Goes on at the slot of the last item.  A search from slot 0 would pass all emptied slots each time. */
+void *map_any(const struct map *m, size_t *at)
+{
+    if (m->count == 0)
+        return NULL;
+
+    size_t i = *at & (m->cap - 1);
+    while (m->slot[i].item == NULL)
+        i = (i + 1) & (m->cap - 1);
+    *at = i;
+    return m->slot[i].item;
+}

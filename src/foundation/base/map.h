@@ -51,3 +51,7 @@ void map_split(struct map *m, struct map *out, bool (*is_cut)(void *arg, void *i
 /* Iterates over all items in no particular order, with *at = 0 at the start.  Returns NULL at the
  * end. The table must not change in the meantime. */
 void *map_next(const struct map *m, size_t *at);
+
+/* Returns some item, or NULL if the table is empty.  It is for a loop that removes each item that it
+ * gets, with *at = 0 at the start.  The table may change in any way between two calls. */
+void *map_any(const struct map *m, size_t *at);

@@ -343,8 +343,7 @@ struct stores *stores_free(struct stores *s)
         stores_census_deinit(c);
         stores_local_route_deinit(c);
         size_t at = 0;
-        for (struct stores_live_session *live; (live = map_next(&c->live_sessions, &at)) != NULL;
-             at = 0)
+        for (struct stores_live_session *live; (live = map_any(&c->live_sessions, &at)) != NULL;)
             stores_live_session_free(c, live);
         map_deinit(&c->live_sessions);
         map_deinit(&c->latest_subs);

@@ -643,8 +643,8 @@ void broker_member_init(struct broker_loop *l)
 
 void broker_member_deinit(struct broker_loop *l)
 {
-    size_t at;
-    for (struct broker_member *m; at = 0, (m = map_next(&l->deliver.members.by_id, &at)) != NULL;) {
+    size_t at = 0;
+    for (struct broker_member *m; (m = map_any(&l->deliver.members.by_id, &at)) != NULL;) {
         struct broker_conn *c = m->conn;
         member_free(m);
         members_free_if_empty(c);

@@ -229,8 +229,8 @@ void broker_room_abandon(struct broker_conn *c)
 
 void broker_room_deinit(struct broker_loop *l)
 {
-    size_t at;
-    for (struct line *line; at = 0, (line = map_next(&l->publish.room_lines, &at)) != NULL;) {
+    size_t at = 0;
+    for (struct line *line; (line = map_any(&l->publish.room_lines, &at)) != NULL;) {
         list_pop_each (q, &line->questions, struct question, in_line) {
             list_del(&q->in_conn);
             broker_limit_release_message(line->tenant, /*c=*/NULL, q->size);

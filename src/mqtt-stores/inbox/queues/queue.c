@@ -335,8 +335,8 @@ void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session
 
 void inbox_queues_reset(struct inbox_machine *m)
 {
-    size_t at;
-    for (struct inbox_shared_message *x; at = 0, (x = map_next(&m->queues.shared, &at)) != NULL;)
+    size_t at = 0;
+    for (struct inbox_shared_message *x; (x = map_any(&m->queues.shared, &at)) != NULL;)
         inbox_shared_free(m, x);
     map_deinit(&m->queues.shared);
     map_deinit(&m->queues.seen_sets);

@@ -131,7 +131,8 @@ void inbox_session_free_all(struct inbox_machine *m)
         session_release(m, s);
     map_deinit(&m->by_name);
     inbox_orders_free(m);
-    for (struct inbox_pending_will *w; at = 0, (w = map_next(&m->sessions.wills, &at)) != NULL;)
+    at = 0;
+    for (struct inbox_pending_will *w; (w = map_any(&m->sessions.wills, &at)) != NULL;)
         inbox_pending_will_free(m, w);
     must(m->sessions.owners.count == 0);
     map_deinit(&m->sessions.owners);

@@ -65,6 +65,33 @@ START_TEST(map_matches_an_array)
 }
 END_TEST
 
+/* Counts the slots that the search passes. The table shrinks on the way, and gets new items. */
+START_TEST(map_is_emptied_in_linear_time)
+{
+    enum { COUNT = 100000, LATE_EVERY = 1000 };
+    static struct item item[COUNT + COUNT / LATE_EVERY];
+    struct map m = {0};
+    size_t added = 0, removed = 0, passed = 0, at = 0, before = 0;
+    for (; added < COUNT; added++) {
+        item[added].key = added;
+        map_put(&m, hash_u64(added), &item[added]);
+    }
+
+    for (struct item *i; (i = map_any(&m, &at)) != NULL; before = at) {
+        passed += (at - before) & (m.cap - 1);
+        ck_assert(map_del(&m, hash_u64(i->key), i));
+        if (++removed % LATE_EVERY == 0 && added < countof(item)) {
+            item[added].key = added;
+            map_put(&m, hash_u64(added), &item[added]);
+            added++;
+        }
+    }
+    ck_assert_uint_eq(removed, countof(item));
+    ck_assert_uint_lt(passed, (size_t)4 * COUNT);
+    map_deinit(&m);
+}
+END_TEST
+
 START_TEST(heap_returns_the_least)
 {
     struct heap h = {0};
@@ -258,6 +285,7 @@ Suite *suite_containers(void)
     TCase *t = tcase_create("all");
     tcase_set_timeout(t, 60);
     tcase_add_test(t, map_matches_an_array);
+    tcase_add_test(t, map_is_emptied_in_linear_time);
     tcase_add_test(t, staggered_maps_do_not_grow_together);
     tcase_add_loop_test(t, map_and_heap_are_split, 0, 20);
     tcase_add_test(t, skip_list_is_split);
