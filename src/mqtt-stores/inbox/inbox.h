@@ -415,6 +415,7 @@ struct inbox_reply {
     uint64_t qos0_next;
     uint64_t sent;           /* attach: the value of the last detach; 0: unknown */
     uint64_t exchange;       /* receive, reserve */
+    uint64_t track;          /* receive, reserve: of a reserved exchange; otherwise 0 */
     bool is_routed;          /* receive: an earlier connection has routed the message */
     uint64_t claim, counter; /* receive, if is_present: those of the first command */
     /* attach: all connections since this time have ended with inbox_detach.is_settled; 0: unknown */

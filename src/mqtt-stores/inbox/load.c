@@ -95,6 +95,7 @@ static void load_inbound(struct inbox_session *s, const struct row_key *r, struc
     inbound->is_routed = (f.flags & INBOX_FLAG_ROUTED) != 0;
     inbound->is_unused = (f.flags & INBOX_FLAG_UNUSED) != 0;
     inbound->reserved_by = f.reserved_by;
+    inbound->track = f.track;
     inbound->claim = f.claim;
     inbound->counter = f.counter;
     inbound->content = (uint32_t)f.content;

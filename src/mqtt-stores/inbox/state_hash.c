@@ -63,7 +63,7 @@ static uint64_t hash_live(const struct inbox_session *s)
         /* 0 in format 6, whose hashes 0.3.0 compares */
         sum += inbound->exchange *
                (inbound->claim + 2 * inbound->counter + inbound->is_routed + inbound->content +
-                4 * inbound->reserved_by + 2 * (uint64_t)inbound->is_unused);
+                4 * inbound->reserved_by + 8 * inbound->track + 2 * (uint64_t)inbound->is_unused);
     }
     hash_mix(&h, sum + inbox_segments_hash(l->segments) + inbox_holds_sum(s).hash);
     return h;

@@ -508,7 +508,7 @@ struct stores_exchange {
     enum outcome outcome;
     uint64_t exchange;
     uint64_t floor;
-    uint64_t reserved_by;        /* the attach_seq of stores_qos2_reserve; 0: it was not reserved */
+    uint64_t track;              /* not 0: it comes from stores_qos2_reserve */
     bool is_routed;              /* see stores_qos2_note_routed */
     struct stores_writer writer; /* of the first PUBLISH, if this is a repeated retained one */
     /* A view for the callback; empty unless an earlier release began the exchange. */

@@ -183,7 +183,7 @@ static void on_received(void *arg, const struct stores_exchange *exchange)
     if (unlikely(exchange->assigned.n > 0))
         w->assigned = str_dup(exchange->assigned);
 
-    if (outcome == OUTCOME_OK && exchange->reserved_by != 0) {
+    if (outcome == OUTCOME_OK && exchange->track != 0) {
         broker_reservation_identify(w);
     } else if (outcome == OUTCOME_OK) { /* nothing else refers to this copy yet */
         w->msg->exchange = exchange->exchange;

@@ -9,7 +9,7 @@
  * or a new message, so the number that receivers compare includes the hash of the content.
  *
  * That PUBLISH may never come, and a floor that waited for it would make all receivers remember all later
- * messages. So receivers see the reserved exchanges of each attach as those of a publisher of their own.
+ * messages. So the inbox gives each reservation a free track, which receivers see as a publisher of its own.
  *
  * 1. A reservation that a message was routed with is never withdrawn.
  *
@@ -55,15 +55,15 @@ bool broker_reservation_take(struct broker_waiting *w, bool is_alone)
         return false;
 
     w->exchange.exchange = exchange;
-    w->exchange.reserved_by = broker_inbox_of(w->conn).attach_seq;
+    w->exchange.track = r->track;
     return true;
 }
 
 void broker_reservation_identify(struct broker_waiting *w)
 {
     struct stores_exchange *x = &w->exchange;
-    uint64_t attach = hash_u64(hash_u64(broker_inbox_of(w->conn).incarnation) + x->reserved_by);
-    w->msg->incarnation = hash_u64(attach + (x->exchange >> EXCHANGE_BITS)) | 1;
+    uint64_t name = hash_u64(hash_u64(broker_inbox_of(w->conn).incarnation) + x->track);
+    w->msg->incarnation = hash_u64(name + (x->exchange >> EXCHANGE_BITS)) | 1;
 
     x->floor = (x->exchange % (UINT64_C(1) << EXCHANGE_BITS)) << CONTENT_BITS;
     w->msg->exchange = x->floor | w->content;
@@ -75,8 +75,10 @@ static void on_reserved(void *arg, const struct stores_exchange *x)
     struct broker_reservation *r = &c->publish.publisher->reservation;
 
     /* A PUBLISH that has come before this answer has taken the reservation by its receive. */
-    if (x->outcome == OUTCOME_OK && r->packet_id != 0)
+    if (x->outcome == OUTCOME_OK && r->packet_id != 0) {
         r->exchange = x->exchange;
+        r->track = x->track;
+    }
     broker_conn_packet_end(c);
 }
 

@@ -24,6 +24,7 @@ struct broker_top_state {
 /* The packet identifiers of a client's QoS 2, and the exchange for the next one (reservation.c). */
 struct broker_reservation {
     uint64_t exchange;  /* 0: none, or the inbox has not answered yet */
+    uint64_t track;     /* of that exchange */
     uint16_t packet_id; /* for which it was requested; 0: none */
     uint16_t last_id, step;
     bool is_regular; /* the last message was alone, and had the expected identifier */

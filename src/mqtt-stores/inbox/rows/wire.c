@@ -437,6 +437,7 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->qos0_next = f.qos0_next;
     out->sent = f.sent;
     out->exchange = f.exchange;
+    out->track = f.track;
     out->settled_hlc = f.settled_hlc;
     out->dropped = f.dropped;
     out->floor = f.floor;

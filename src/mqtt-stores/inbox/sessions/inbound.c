@@ -4,8 +4,11 @@
  * An owner may reserve the exchange for a packet identifier, and then route that message before its receive
  * is applied (broker/publish/reservation.c). If the owner dies, the reservation stays for the repetition.
  *
- * 1. An attach has at most one reserved exchange, used or not. So each is higher than those that have ended.
- * 2. Only the attach that has made a reservation withdraws it.
+ * Receivers see each track of reserved exchanges as a publisher, and keep a row for it. All connections of a client
+ * use the first track, until a dead owner leaves a reservation on it.
+ *
+ * 1. A track has at most one exchange, used or not. So that one is higher than those that have ended.
+ * 2. An attach has at most one reserved exchange, and only that attach withdraws it.
  * 3. Reserved exchanges do not count for the floor. */
 #include "base/mem.h"
 #include "inbox/sessions/session_priv.h"
@@ -68,6 +71,7 @@ void inbox_inbound_write(struct inbox_apply_ctx *st, const struct inbox_session 
                   (inbound->is_routed ? INBOX_FLAG_ROUTED : 0u) |
                       (inbound->is_unused ? INBOX_FLAG_UNUSED : 0u));
     inbox_put_u64(v, INBOX_TAG(inbound_row, reserved_by), inbound->reserved_by);
+    inbox_put_u64(v, INBOX_TAG(inbound_row, track), inbound->track);
     inbox_put_u64(v, INBOX_TAG(inbound_row, claim), inbound->claim);
     inbox_put_u64(v, INBOX_TAG(inbound_row, counter), inbound->counter);
     inbox_put_u64(v, INBOX_TAG(inbound_row, content), inbound->content);
@@ -103,11 +107,13 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
         if (!inbound->is_unused) {
             inbound->exchange = s->exchange_next++;
             inbound->reserved_by = 0;
+            inbound->track = 0;
         }
 
         mem_free(inbound->assigned.p);
         *inbound = (struct inbox_inbound){.exchange = inbound->exchange,
                                           .reserved_by = inbound->reserved_by,
+                                          .track = inbound->track,
                                           .claim = f.claim,
                                           .counter = f.counter,
                                           .content = (uint32_t)f.content,
@@ -124,7 +130,7 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
         inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, counter), inbound->counter);
     }
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, exchange), inbound->exchange);
-    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, attach_seq), inbound->reserved_by);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, track), inbound->track);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
     inbox_put_str(&st->out->reply, INBOX_TAG(reply_record, assigned),
                   str_view(inbound->assigned.p, inbound->assigned.n));
@@ -186,6 +192,16 @@ static struct inbox_inbound *reserved_find(const struct inbox_session *s)
     return NULL;
 }
 
+static uint64_t free_track_of(const struct inbox_session *s)
+{
+    uint64_t highest = 0;
+    for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++) {
+        if (s->live->inbound[i].track > highest)
+            highest = s->live->inbound[i].track;
+    }
+    return highest + 1;
+}
+
 /* A command can be applied twice, and late. It then names an exchange that has gone, so it withdraws no later
  * reservation. */
 void inbox_apply_reserve(struct inbox_apply_ctx *st, struct str fields)
@@ -206,16 +222,20 @@ void inbox_apply_reserve(struct inbox_apply_ctx *st, struct str fields)
     }
 
     if (reserved == NULL && f.packet_id != 0 && inbound_find(s, f.packet_id) == NULL) {
+        uint64_t track = free_track_of(s);
         reserved =
             inbox_inbound_put(inbox_live_ensure(s), (uint16_t)f.packet_id, s->exchange_next++);
         reserved->reserved_by = s->attach_seq;
+        reserved->track = track;
         reserved->is_unused = true;
         inbox_inbound_write(st, s, reserved);
     }
 
     inbox_reply_outcome(st, INBOX_OK);
-    if (reserved != NULL && reserved->is_unused && reserved->packet_id == f.packet_id)
+    if (reserved != NULL && reserved->is_unused && reserved->packet_id == f.packet_id) {
         inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, exchange), reserved->exchange);
+        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, track), reserved->track);
+    }
 }
 
 /* Ends an inbound QoS 2 exchange after its PUBREL. An unknown packet identifier is no error. */

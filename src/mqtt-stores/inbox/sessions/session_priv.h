@@ -12,6 +12,7 @@
 struct inbox_inbound {
     uint64_t exchange;
     uint64_t reserved_by;    /* the attach_seq of inbox_command_reserve; 0: it was not reserved */
+    uint64_t track;          /* not 0 if it was reserved; see inbound.c */
     uint64_t claim, counter; /* these three: as in struct inbox_packet */
     uint32_t content;
     uint16_t packet_id;

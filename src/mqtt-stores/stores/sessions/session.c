@@ -337,7 +337,7 @@ static void finish_receive(struct session_op *request, enum outcome outcome,
     struct stores_exchange e = {.outcome = outcome,
                                 .exchange = r->exchange,
                                 .floor = r->floor,
-                                .reserved_by = r->attach_seq,
+                                .track = r->track,
                                 .is_routed = r->is_routed,
                                 .writer = {r->claim, r->counter},
                                 .assigned = r->assigned};

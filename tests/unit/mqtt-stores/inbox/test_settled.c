@@ -78,16 +78,16 @@ START_TEST(reservation_of_a_dead_owner_waits_for_its_packet_and_holds_no_floor)
     for (uint16_t id = 8; id < 100; id++) {
         uint64_t exchange = receive(&f, device, id, /*content=*/1);
         ck_assert_uint_eq(f.reply.floor, exchange);
-        ck_assert_uint_eq(f.reply.attach_seq, 0);
+        ck_assert_uint_eq(f.reply.track, 0);
         release(&f, device, id);
     }
 
     for (int repetition = 0; repetition < 2; repetition++) {
         ck_assert_uint_eq(receive(&f, device, 7, /*content=*/1), reserved);
-        ck_assert_uint_eq(f.reply.attach_seq, first.attach_seq);
+        ck_assert_uint_eq(f.reply.track, 1);
     }
     ck_assert_uint_gt(receive(&f, device, 7, /*content=*/3), reserved);
-    ck_assert_uint_eq(f.reply.attach_seq, 0);
+    ck_assert_uint_eq(f.reply.track, 0);
     fixture_close(&f);
 }
 END_TEST
@@ -116,6 +116,31 @@ START_TEST(attach_has_one_reservation_and_withdraws_only_the_one_that_it_names)
 }
 END_TEST
 
+/* Each track costs a row at each receiver, so a visit must not begin a new one. */
+START_TEST(connections_share_a_track_unless_a_dead_owner_has_left_a_reservation_on_it)
+{
+    struct fixture f;
+    fixture_open(&f);
+    for (int visit = 0; visit < 3; visit++) {
+        struct inbox_ref device = device_attach(&f);
+        uint64_t exchange = reserve(&f, device, 1, /*unused=*/0);
+        ck_assert_uint_eq(f.reply.track, 1);
+        (void)reserve(&f, device, 0, /*unused=*/exchange);
+    }
+
+    (void)reserve(&f, device_attach(&f), 500, /*unused=*/0);
+    for (int visit = 0; visit < 3; visit++) {
+        struct inbox_ref device = device_attach(&f);
+        (void)reserve(&f, device, 1, /*unused=*/0);
+        ck_assert_uint_eq(f.reply.track, 2);
+        (void)receive(&f, device, 1, /*content=*/1);
+        ck_assert_uint_eq(f.reply.track, 2);
+        release(&f, device, 1);
+    }
+    fixture_close(&f);
+}
+END_TEST
+
 Suite *inbox_settled_suite(void)
 {
     Suite *s = suite_create("settled");
@@ -123,6 +148,7 @@ Suite *inbox_settled_suite(void)
     tcase_add_loop_test(t, time_of_settlement_lasts_until_a_connection_ends_otherwise, 0, 2);
     tcase_add_test(t, reservation_of_a_dead_owner_waits_for_its_packet_and_holds_no_floor);
     tcase_add_test(t, attach_has_one_reservation_and_withdraws_only_the_one_that_it_names);
+    tcase_add_test(t, connections_share_a_track_unless_a_dead_owner_has_left_a_reservation_on_it);
     suite_add_tcase(s, t);
     return s;
 }
