@@ -4,7 +4,6 @@
 #include "sim/clients/worlds.h"
 
 #define MQTT3_EXPIRY_SEC (30 * 86400u)
-#define PAYLOAD_BYTES_MIN 8u /* for the number of the message */
 #define WIDTH_MAX 500u
 #define MESSAGES_MAX 2500u   /* of a round */
 #define BYTES_MAX (4u << 20) /* of a round, so that the queue of a clean session does not fill */

@@ -195,6 +195,39 @@ static void halts_draw(struct drawing *d)
     d->length = d->faults_until;
 }
 
+/* The others elect a leader at once, while the node that refuses them still matches with its read lease. A device
+ * subscribes there, and a backend sends it a command through that node. */
+static void command_in_refusal_draw(struct drawing *d, const struct action *fault, uint32_t client)
+{
+    struct action a = {.kind = ACTION_UNSUBSCRIBE, .round = d->round, .client = client, .qos = 1};
+    a.node = (fault->node + 1) % d->scenario->settings.node_count;
+    a.at = fault->at - USEC_SEC;
+    scenario_add(d->scenario, a);
+
+    a.kind = ACTION_SUBSCRIBE;
+    a.at = fault->at + rng_below(&d->rng, 200 * USEC_MSEC);
+    scenario_add(d->scenario, a);
+
+    a.kind = ACTION_POST;
+    a.node = fault->node;
+    a.at += rng_between(&d->rng, 100, 350) * USEC_MSEC;
+    a.family = TOPIC_COMMAND;
+    a.topic = client;
+    a.width = a.depth = a.count = 1;
+    a.size = PAYLOAD_BYTES_MIN;
+    scenario_add(d->scenario, a);
+}
+
+static void last_refusal_draw(struct drawing *d)
+{
+    struct action a = {.kind = ACTION_REFUSE, .round = d->round, .duration = 2 * USEC_SEC};
+    a.node = a.peer = draw_below(d, d->scenario->settings.node_count);
+    a.at = usec_max(d->length, d->faults_until) + 20 * USEC_SEC;
+    fault_add(d, a);
+    for (uint32_t client = 0; client < d->scenario->settings.client_count; client++)
+        command_in_refusal_draw(d, &a, client);
+}
+
 static void random_faults_draw(struct drawing *d)
 {
     uint32_t node_count = d->scenario->settings.node_count;
@@ -229,6 +262,8 @@ void draw_faults(struct drawing *d)
     else if (d->world->faults != FAULTS_NONE)
         random_faults_draw(d);
 
+    if (d->world->faults == FAULTS_REFUSALS)
+        last_refusal_draw(d);
     if (d->world->lasting_fault != 0)
         fault_add(d,
                   (struct action){.kind = d->world->lasting_fault,

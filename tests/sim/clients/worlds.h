@@ -5,6 +5,8 @@
 #include "base/rng.h"
 #include "sim/clients/scenario.h"
 
+#define PAYLOAD_BYTES_MIN 8u /* for the number of the message */
+
 enum fault_mix {
     FAULTS_NONE,
     FAULTS_ONE_NODE, /* all faults of a round are at one node, so the others must not suffer */
