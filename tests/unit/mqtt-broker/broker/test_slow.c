@@ -194,10 +194,13 @@ START_TEST(publisher_resumes_when_the_other_loop_catches_up)
     uint64_t backlog_bytes = (uint64_t)2 << 20;
     atomic_fetch_add(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
     struct broker_conn *c = clients_conn[other_loop_pub];
-    uint8_t burst[2][3 + 70 * 128] = {{0x32, 0x80, 70, 0, 1, 'f', 0, 1},
-                                      {0x32, 0x80, 70, 0, 1, 'f', 0, 2}};
-    clients_send(other_loop_pub, burst, sizeof burst);
-    FIXTURE_UNTIL(c->client.published_total == countof(burst));
+
+    /* If this process stands still between two messages, the publisher is light again and may go on. */
+    for (uint8_t id = 1; id < 20 && metric_sum(METRIC_READ_PAUSED) == 0; id++) {
+        uint8_t publish[3 + 70 * 128] = {0x32, 0x80, 70, 0, 1, 'f', 0, id};
+        clients_send(other_loop_pub, publish, sizeof publish);
+        FIXTURE_UNTIL(c->client.published_total == id || metric_sum(METRIC_READ_PAUSED) > 0);
+    }
     ck_assert_uint_gt(metric_sum(METRIC_READ_PAUSED), 0);
     ck_assert_ptr_nonnull(c->publish.flows->slowed);
     atomic_fetch_sub(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
