@@ -88,9 +88,15 @@ static bool may_wait_after_failures(const struct model *m, const struct group *g
     array_each (d, msg->deliveries)
         count += d->is_returned && is_queue(g);
     array_each (c, m->connections) {
-        if (c->ended_at < msg->effect.from || c->ended_at >= at || !is_member(g, c))
+        if (c->ended_at >= at || !is_member(g, c))
             continue;
-        count += c->ending != ENDING_CLOSED || c->has_stalled || is_working(c, c->ended_at) ||
+
+        /* A node that is behind with the packets of a member has not yet read that it has left. */
+        bool is_behind = has_open_requests(c);
+        if ((is_behind ? end_at_broker(m, c).until : c->ended_at) < msg->effect.from)
+            continue;
+        count += is_behind || c->ending != ENDING_CLOSED || c->has_stalled ||
+                 is_working(c, c->ended_at) ||
                  c->ended_at < usec_add(c->accepted_at, MODEL_PROMPT_USEC);
     }
 

@@ -57,7 +57,9 @@ static bool precedes_in_client(const struct model *m, const struct message *a,
     bool is_repeated_behind = a->line < b->line && b->answered_at != USEC_NEVER;
     const struct connection *writer =
         b->line->qos == 2 && !is_repeated_behind ? b->connection : b->last_connection;
-    if (a->line->qos == 1 && a->last_connection->connect > writer->connect)
+    bool is_written_again =
+        a->line->qos == 1 || (a->line->qos == 2 && b->line->qos == 0 && follows_duplicate(a));
+    if (is_written_again && a->last_connection->connect > writer->connect)
         return false;
     if (early == late)
         return !is_will(a) && (is_will(b) ? a->answered_at != USEC_NEVER && a->send_count == 1
