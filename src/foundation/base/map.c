@@ -8,7 +8,8 @@
 
 #define MAP_MIN 8
 #define STAGGERED_CAP_MIN 32u
-#define PREFETCH_AHEAD 16        /* how many slots ahead items are prefetched */
+#define PREFETCH_AHEAD 16 /* how many slots ahead items are prefetched */
+#define BLOCK_SLOTS 64u   /* a scan takes the items of so many neighbouring home slots together */
 #define MOVE_MARK ((uintptr_t)1) /* the lowest bit of an item pointer */
 
 void map_deinit(struct map *m)
@@ -164,4 +165,44 @@ void *map_any(const struct map *m, size_t *at)
         i = (i + 1) & (m->cap - 1);
     *at = i;
     return m->slot[i].item;
+}
+
+/* The items of a block may lie behind its end, up to the next free slot. */
+static void scan_block(const struct map *m, struct map_scan *s)
+{
+    size_t mask = m->cap - 1, first = s->block * BLOCK_SLOTS;
+    for (size_t k = 0; k < m->cap; k++) {
+        const struct map_slot *slot = &m->slot[(first + k) & mask];
+        if (slot->item == NULL && k >= BLOCK_SLOTS)
+            return;
+        if (slot->item == NULL || (slot->hash & mask) / BLOCK_SLOTS != s->block)
+            continue;
+
+        s->item = mem_grow(s->item, &s->cap, s->count + 1, sizeof *s->item);
+        s->item[s->count++] = slot->item;
+    }
+}
+
+/* A resize splits or joins blocks whose numbers differ in the highest bit.  The scan counts from that bit down, so
+ * both halves of a block that it has passed are behind it. */
+void map_scan_step(const struct map *m, struct map_scan *s, size_t count_min)
+{
+    size_t block_count = m->cap > BLOCK_SLOTS ? m->cap / BLOCK_SLOTS : 1;
+    s->block &= block_count - 1;
+    s->count = 0;
+    while (!s->is_done && s->count < count_min) {
+        scan_block(m, s);
+
+        size_t bit = block_count / 2;
+        for (; s->block & bit; bit /= 2)
+            s->block ^= bit;
+        s->block |= bit;
+        s->is_done = bit == 0;
+    }
+}
+
+void map_scan_reset(struct map_scan *s)
+{
+    mem_free(s->item);
+    *s = (struct map_scan){0};
 }

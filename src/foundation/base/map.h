@@ -55,3 +55,18 @@ void *map_next(const struct map *m, size_t *at);
 /* Returns some item, or NULL if the table is empty.  It is for a loop that removes each item that it
  * gets, with *at = 0 at the start.  The table may change in any way between two calls. */
 void *map_any(const struct map *m, size_t *at);
+
+/* A walk over a table that may change between its steps.  It gets each item that stays in the table at least
+ * once.  All zeros is the start. */
+struct map_scan {
+    void **item; /* those of the last step */
+    size_t count, cap;
+    size_t block; /* the next one */
+    bool is_done;
+};
+
+/* Collects the next items: a few more than count_min, or the rest. */
+void map_scan_step(const struct map *m, struct map_scan *s, size_t count_min);
+
+/* Frees the memory and returns to the start. */
+void map_scan_reset(struct map_scan *s);

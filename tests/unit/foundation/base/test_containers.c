@@ -92,6 +92,42 @@ START_TEST(map_is_emptied_in_linear_time)
 }
 END_TEST
 
+/* Between the steps, other items make the table grow and shrink several times. */
+START_TEST(scan_gets_each_item_that_stays)
+{
+    enum { STAYING = 3000, VISITING = 60000 };
+    static struct item item[STAYING + VISITING];
+    bool is_seen[STAYING] = {false};
+    struct map m = {0};
+    struct map_scan scan = {0};
+    struct rng r;
+    size_t count = 0, step_count = 0;
+    rng_init(&r, (uint64_t)_i);
+
+    for (; !scan.is_done; step_count++) {
+        size_t wanted = STAYING + (rng_below(&r, 2) ? rng_below(&r, VISITING) : 0);
+        for (; count < wanted; count++) {
+            item[count].key = count;
+            map_put(&m, hash_u64(count), &item[count]);
+        }
+        for (; count > wanted; count--)
+            ck_assert(map_del(&m, hash_u64(count - 1), &item[count - 1]));
+
+        map_scan_step(&m, &scan, 500);
+        ck_assert_uint_lt(scan.count, 600);
+        for (size_t i = 0; i < scan.count; i++) {
+            uint64_t key = ((const struct item *)scan.item[i])->key;
+            if (key < STAYING)
+                is_seen[key] = true;
+        }
+    }
+    ck_assert_uint_gt(step_count, 5);
+    ck_assert_ptr_null(memchr(is_seen, false, sizeof is_seen));
+    map_scan_reset(&scan);
+    map_deinit(&m);
+}
+END_TEST
+
 START_TEST(heap_returns_the_least)
 {
     struct heap h = {0};
@@ -286,6 +322,7 @@ Suite *suite_containers(void)
     tcase_set_timeout(t, 60);
     tcase_add_test(t, map_matches_an_array);
     tcase_add_test(t, map_is_emptied_in_linear_time);
+    tcase_add_loop_test(t, scan_gets_each_item_that_stays, 0, 5);
     tcase_add_test(t, staggered_maps_do_not_grow_together);
     tcase_add_loop_test(t, map_and_heap_are_split, 0, 20);
     tcase_add_test(t, skip_list_is_split);
