@@ -9,7 +9,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
     struct directory_message m, again;
     struct buf b = {0};
     if (directory_decode(str_view(p, n), &m)) {
-        must(m.kind >= DIRECTORY_CLAIM && m.kind <= DIRECTORY_PROBE);
+        must(m.kind >= DIRECTORY_CLAIM && m.kind <= DIRECTORY_BARRIER_DONE);
         must(m.kind > DIRECTORY_KILL || m.owner.conn_id != 0);
         must(m.kind != DIRECTORY_DISCONNECT || m.value <= DIRECTORY_DISCONNECT_GONE);
         directory_encode(&b, &m);

@@ -344,15 +344,12 @@ static void on_disconnect(struct directory_loop *d, const struct uuid *from,
     }
 }
 
-/* Sends a REGISTER for each granted claim of this registrar. It has asked for them because it was
- * cut off, or considered this process dead and forgot its owners. */
-static void register_again(struct directory_loop *d, const struct directory_owner *registrar)
+/* The registrar was cut off, or considered this process dead and forgot its owners. */
+static void on_list_claims(struct directory_loop *d, const struct directory_owner *registrar)
 {
-    size_t at = 0;
-    for (const struct claim *claim; (claim = map_next(&d->claim, &at)) != NULL;)
-        if (claim->state == CLAIM_ST_GRANTED && is_same_process(&claim->registrar, registrar) &&
-            claim->registrar.loop == registrar->loop)
-            claim_send(d, claim, DIRECTORY_REGISTER);
+    directory_registrar_announced(d, registrar);
+    directory_peer_ensure(d, registrar)->wants_all_claims = true;
+    directory_sweep_request(d);
 }
 
 /* REFUSE ends a pending claim, FOUND a query. */
@@ -400,8 +397,7 @@ void directory_message_handle(struct directory_loop *d, const struct uuid *from,
         on_refuse_or_found(d, m);
         break;
     case DIRECTORY_LIST_CLAIMS:
-        directory_registrar_announced(d, &m->owner);
-        register_again(d, &m->owner);
+        on_list_claims(d, &m->owner);
         break;
     case DIRECTORY_REPEAT_CLAIM:
         on_repeat_claim(d, m);
@@ -410,20 +406,32 @@ void directory_message_handle(struct directory_loop *d, const struct uuid *from,
     case DIRECTORY_PROBE:
         directory_members_receive(d, from, m);
         break;
+    case DIRECTORY_BARRIER:
+    case DIRECTORY_BARRIER_DONE:
+        directory_barrier_receive(d, m);
+        break;
     }
 }
 
-void directory_claims_move(struct directory_loop *d)
+void directory_claim_review(struct directory_loop *d, struct claim *claim)
 {
-    size_t at = 0;
-    for (struct claim *claim; (claim = map_next(&d->claim, &at)) != NULL;) {
-        struct directory_owner registrar =
-            directory_registrar_choose(d, claim_tenant(claim), claim_client(claim));
-        if (claim->state == CLAIM_ST_QUERY || (is_same_process(&registrar, &claim->registrar) &&
-                                               registrar.loop == claim->registrar.loop))
-            continue;
+    if (claim->state == CLAIM_ST_QUERY)
+        return;
+
+    struct directory_owner registrar =
+        directory_registrar_choose(d, claim_tenant(claim), claim_client(claim));
+    if (!is_same_process(&registrar, &claim->registrar) || registrar.loop != claim->registrar.loop)
         claim_move_to(d, claim, &registrar);
-    }
+    else if (claim->state == CLAIM_ST_GRANTED &&
+             directory_peer_ensure(d, &registrar)->gets_all_claims)
+        claim_send(d, claim, DIRECTORY_REGISTER);
+}
+
+void directory_claims_review_pending(struct directory_loop *d)
+{
+    for (size_t i = 0; i < d->deadlines.count; i++)
+        directory_claim_review(d,
+                               container_of(d->deadlines.slot[i].node, struct caller, due)->claim);
 }
 
 /* ---- functions of directory.h ---- */

@@ -95,7 +95,10 @@ struct directory *directory_new(const struct directory_conf *conf)
         d->index = i;
         d->net = conf->loop[i];
         directory_members_init(d);
+        directory_peers_init(d);
         directory_send_init(d);
+        directory_sweep_init(d);
+        directory_barrier_init(d);
         directory_claims_init(d);
         if (conf->cluster_view != NULL)
             attach_to_cluster(d);
@@ -121,8 +124,11 @@ struct directory *directory_free(struct directory *dir)
             detach_from_cluster(d);
         directory_claims_deinit(d);
         directory_members_deinit(d);
+        directory_barrier_deinit(d);
+        directory_sweep_deinit(d);
         directory_send_deinit(d);
         directory_registrar_deinit(d);
+        directory_peers_deinit(d);
         buf_deinit(&d->scratch);
     }
     dir->loop = mem_free(dir->loop);

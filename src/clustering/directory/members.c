@@ -13,8 +13,7 @@
 #include "directory/directory_priv.h"
 
 #define PROBE_USEC (250 * USEC_MSEC)
-#define AWAIT_OWNERS_USEC (100 * USEC_MSEC) /* for an AVOID and the REGISTERs that it causes */
-#define HASH_SEED 0x5e55                    /* the same on all nodes, as it selects the registrar */
+#define HASH_SEED 0x5e55 /* the same on all nodes, as it selects the registrar */
 
 struct cluster_view *directory_cluster_view(const struct directory_loop *d)
 {
@@ -45,17 +44,6 @@ static bool is_avoided(const struct directory_loop *d, enum avoided_as as, const
              (as == AVOIDED_AS_REFUSING && d->avoid[i].has_refused)))
             return true;
     return false;
-}
-
-bool directory_is_awaiting_owners(const struct directory_loop *d)
-{
-    return net_loop_now(d->net) < d->await_owners_until;
-}
-
-void directory_await_owners(struct directory_loop *d)
-{
-    d->await_owners_until = usec_add(net_loop_input_now(d->net), AWAIT_OWNERS_USEC);
-    net_timer_set_by(d->net, &d->avoid_timer, d->await_owners_until);
 }
 
 /* Avoids this process until gossip has decided whether it is dead, as clients must not wait for
@@ -206,6 +194,23 @@ static bool can_be_registrar(void *arg, const struct cluster_member *m)
            !is_avoided(arg, AVOIDED_AS_REGISTRAR, &m->uuid, m->epoch);
 }
 
+bool directory_is_in_view(struct directory_loop *d, const struct cluster_member *m)
+{
+    return cluster_is_live(directory_cluster_view(d), &m->uuid, m->epoch) && can_be_registrar(d, m);
+}
+
+uint64_t directory_view(struct directory_loop *d)
+{
+    const struct cluster_view *s = directory_cluster_view(d);
+    const struct cluster_member *m;
+    uint64_t hash = 0;
+    for (size_t i = 0; s != NULL && (m = cluster_member_at(s, i)) != NULL; i++) {
+        if (directory_is_in_view(d, m))
+            hash += hash_bytes(&m->uuid, sizeof m->uuid, m->epoch);
+    }
+    return hash;
+}
+
 static bool is_other_node(void *arg, const struct cluster_member *m)
 {
     const struct directory_loop *d = arg;
@@ -344,8 +349,9 @@ void directory_tick(struct directory_loop *d)
 void directory_members_changed(struct directory_loop *d)
 {
     check_majority(d);
-    directory_claims_move(d);
-    directory_registrar_drop_dead_owners(d);
+    directory_claims_review_pending(d);
+    directory_sweep_request(d);
+    directory_barrier_check(d);
 }
 
 /* Sends LIST_CLAIMS to every loop of the member. The message also announces that this loop acts as
@@ -397,10 +403,6 @@ static void on_avoid_timer(void *arg, usec_t now)
         directory_await_owners(d);
         announce_registrar(d);
     }
-    if (directory_is_awaiting_owners(d))
-        next = d->await_owners_until;
-    else
-        directory_registrar_grant_delayed(d);
     for (unsigned i = 0; i < DIRECTORY_AVOID_MAX; i++)
         if (d->avoid[i].until > now)
             next = usec_min(next, d->avoid[i].until);

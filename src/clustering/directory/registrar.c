@@ -10,7 +10,7 @@
  * connection, the registrar therefore asks for it once more (REPEAT_CLAIM).
  *
  * While owners move to this registrar, a client may have one that it does not know yet. The grant then
- * waits for a moment.
+ * waits (barrier.c).
  *
  * 1. An entry has one owner.
  * 2. A waiting claim becomes the owner only when the owner has released the client, or its node
@@ -18,7 +18,6 @@
  * 3. A newer claim replaces an older waiting one, which is refused.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "base/arena.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "directory/directory_priv.h"
@@ -103,9 +102,27 @@ static void send_about_entry(struct directory_loop *d, const struct directory_ow
     directory_send(d, to, &m);
 }
 
+static uint64_t entry_hash(const struct entry *e)
+{
+    return directory_client_hash(entry_tenant(e), entry_client(e));
+}
+
+static void delay_begin(struct directory_loop *d, struct entry *e)
+{
+    e->is_delayed = true;
+    map_put(&d->delayed, entry_hash(e), e);
+}
+
+static void delay_end(struct directory_loop *d, struct entry *e)
+{
+    if (e->is_delayed)
+        must(map_del(&d->delayed, entry_hash(e), e));
+    e->is_delayed = false;
+}
+
 static void entry_grant(struct directory_loop *d, struct entry *e)
 {
-    e->is_delayed = false;
+    delay_end(d, e);
     send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
 }
 
@@ -121,7 +138,8 @@ static void kills_end(struct directory_loop *d, struct entry *e, bool should_ans
 
 static void entry_free(struct directory_loop *d, struct entry *e)
 {
-    map_del(&d->entry, directory_client_hash(entry_tenant(e), entry_client(e)), e);
+    delay_end(d, e);
+    map_del(&d->entry, entry_hash(e), e);
     kills_end(d, e, true);
     mem_free(e->waiting);
     mem_free(e);
@@ -250,8 +268,9 @@ static void on_first_claim(struct directory_loop *d, const struct directory_mess
     if (!may_have_moved(d, m))
         note_arrival(d, e, m);
     e->is_waiting_closed = (m->value & DIRECTORY_IS_CLOSED) != 0;
-    e->is_delayed = directory_is_awaiting_owners(d);
-    if (!e->is_delayed)
+    if (directory_is_awaiting_owners(d))
+        delay_begin(d, e);
+    else
         entry_grant(d, e);
 }
 
@@ -319,6 +338,8 @@ static void entry_resolve_waiting(struct directory_loop *d, struct entry *e)
  * one is disconnected. */
 static void on_register(struct directory_loop *d, const struct directory_message *m)
 {
+    directory_barrier_note_progress(d, &m->owner);
+
     struct entry *e = entry_find(d, m->tenant, m->client);
     if (e == NULL) {
         (void)entry_new(d, m);
@@ -326,11 +347,11 @@ static void on_register(struct directory_loop *d, const struct directory_message
     }
     if (owner_eq(&e->owner, &m->owner)) {
         e->owner.number = m->owner.number > e->owner.number ? m->owner.number : e->owner.number;
-        e->is_delayed = false;
+        delay_end(d, e);
         return;
     }
     if (e->is_delayed) {
-        e->is_delayed = false;
+        delay_end(d, e);
         waiting_set(e, &e->owner);
         e->owner = m->owner;
         entry_resolve_waiting(d, e);
@@ -435,24 +456,14 @@ void directory_registrar_receive(struct directory_loop *d, const struct director
 
 void directory_registrar_grant_delayed(struct directory_loop *d)
 {
-    size_t at = 0;
-    for (struct entry *e; (e = map_next(&d->entry, &at)) != NULL;)
-        if (e->is_delayed)
-            entry_grant(d, e);
+    for (size_t at = 0; d->delayed.count > 0;)
+        entry_grant(d, map_any(&d->delayed, &at));
 }
 
-/* Removes the owners whose process has ended, and those that do not answer while a claim waits. The
- * entries are collected first, because removing them changes the map. */
-void directory_registrar_drop_dead_owners(struct directory_loop *d)
+void directory_entry_review(struct directory_loop *d, struct entry *e)
 {
-    struct entry **stale =
-        arena_alloc(net_loop_arena(d->net), (d->entry.count + 1) * sizeof *stale);
-    size_t at = 0, count = 0;
-    for (struct entry *e; (e = map_next(&d->entry, &at)) != NULL;)
-        if (e->waiting != NULL ? !can_release(d, &e->owner) : !directory_is_live(d, &e->owner))
-            stale[count++] = e;
-    for (size_t i = 0; i < count; i++)
-        entry_replace_owner(d, stale[i]);
+    if (e->waiting != NULL ? !can_release(d, &e->owner) : !directory_is_live(d, &e->owner))
+        entry_replace_owner(d, e);
 }
 
 void directory_registrar_deinit(struct directory_loop *d)
@@ -463,4 +474,5 @@ void directory_registrar_deinit(struct directory_loop *d)
         entry_free(d, e);
     }
     map_deinit(&d->entry);
+    map_deinit(&d->delayed);
 }

@@ -44,6 +44,8 @@ static bool validate(struct directory_message *m)
     case DIRECTORY_REPEAT_CLAIM:
     case DIRECTORY_AVOID:
     case DIRECTORY_PROBE:
+    case DIRECTORY_BARRIER:
+    case DIRECTORY_BARRIER_DONE:
     case DIRECTORY_REFUSE:
     case DIRECTORY_FOUND:
         return true;
@@ -66,7 +68,7 @@ bool directory_decode(struct str bytes, struct directory_message *m)
         !codec_layout_get(c, layout, countof(layout), m))
         return false;
     while (codec_record_next(&c, &f))
-        if (f.tag == TAG_KIND && f.u64 <= DIRECTORY_PROBE)
+        if (f.tag == TAG_KIND && f.u64 <= DIRECTORY_BARRIER_DONE)
             m->kind = (enum directory_kind)f.u64;
     return validate(m);
 }

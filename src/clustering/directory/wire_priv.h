@@ -22,6 +22,9 @@ enum directory_kind {
     DIRECTORY_REPEAT_CLAIM,
     DIRECTORY_AVOID, /* the sender has begun to avoid the process in `owner` */
     DIRECTORY_PROBE, /* asks an avoided process whether it acts as a registrar; if not, it refuses */
+    /* The registrar in `owner` waits for the claims of the receiver. `value` is its view. */
+    DIRECTORY_BARRIER,
+    DIRECTORY_BARRIER_DONE, /* the loop in `owner` has registered them; it returns the `token` */
 };
 
 /* The confirmation of a message. */

@@ -6,7 +6,7 @@
 #define CLAIMANT(id) (&(struct directory_claimant){.conn_id = (id)})
 
 /* Registers a connection of another node here; another registrar granted this number. */
-static inline void directory_register(struct directory_loop *d, struct str tenant,
+static inline void directory_register(struct directory_loop *at, struct str tenant,
                                       struct str client, uint64_t conn_id, uint64_t number)
 {
     struct buf b = {0};
@@ -16,6 +16,6 @@ static inline void directory_register(struct directory_loop *d, struct str tenan
         .client = client,
         .owner = {.node = {{9}}, .epoch = 3, .conn_id = conn_id, .number = number}};
     directory_encode(&b, &m);
-    directory_receive(d, &m.owner.node, buf_str(&b));
+    directory_receive(at, &m.owner.node, buf_str(&b));
     buf_deinit(&b);
 }

@@ -4,3 +4,4 @@
 #include "unit/unit.h"
 
 TCase *test_case_members(void);
+TCase *test_case_moves(void);

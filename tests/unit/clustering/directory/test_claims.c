@@ -303,5 +303,6 @@ Suite *unit_suites(int i)
     Suite *s = suite_create("directory");
     suite_add_tcase(s, test_case_claims());
     suite_add_tcase(s, test_case_members());
+    suite_add_tcase(s, test_case_moves());
     return s;
 }
