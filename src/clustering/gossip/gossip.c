@@ -396,9 +396,13 @@ static void mark_dead_as_left(struct gossip *g, const struct uuid *uuid, struct 
 static void on_unreachable(struct gossip *g, const struct uuid *uuid)
 {
     struct gossip_peer *p = gossip_peer_find(g, uuid);
-    if (p != NULL)
-        p->pub.unreachable_at = g->now;
-    g->urgent_target = *uuid;
+    if (p == NULL)
+        return;
+
+    /* Connections to a suspect fail all the time, and would keep the other members from their probes. */
+    p->pub.unreachable_at = g->now;
+    if (p->pub.state == GOSSIP_ST_ALIVE)
+        g->urgent_target = *uuid;
 }
 
 /* Detects a hang that has cost a probe, handles the event, and then runs the timers that are due. */

@@ -153,7 +153,7 @@ static void on_probe_timeout(struct gossip *g, struct gossip_out *out)
     end_probe(g, out);
     if (p != NULL && gossip_is_live(p))
         gossip_accuse(g, p, out);
-    /* Each failed connection to a dead member makes it the next target, so its probes fail in a row. */
+    /* The probes of one dead member may fail in a row, so the answer of a helper counts. */
     gossip_isolation_on_probe_done(g, /*answered=*/received > 0, out);
 }
 
@@ -186,12 +186,9 @@ void gossip_probe_tick(struct gossip *g, struct gossip_out *out)
         on_probe_timeout(g, out);
     if (g->probe_at > g->now)
         return;
-    bool is_urgent = !uuid_is_zero(&g->urgent_target);
     g->probe_at = g->now + g->conf.probe_interval;
-    if (g->probe.is_active && !is_urgent)
-        return; /* the local health score extends the probe beyond the interval */
     if (g->probe.is_active)
-        end_probe(g, out);
+        return; /* the local health score extends the probe beyond the interval */
     struct gossip_peer *p = next_target(g);
     if (p != NULL)
         begin_probe(g, p, out);
