@@ -214,6 +214,8 @@ def calls_that_may_wait(trace):
     for thread, name, arguments in re.findall(r"^(\d+) +(\w+)\((.*)", trace, re.M):
         if name.startswith("epoll_") and "wait" in name:
             loops.add(thread)
+        if name == "close" and "[eventpoll]" in arguments:  # a starting node asks its seeds with a loop of its own
+            loops.discard(thread)
         is_transfer = name in TRANSFERS and re.match(r"\d+<(socket|TCP|UDP|UNIX)", arguments)
         # A datagram socket that only asks for a route sends nothing.
         is_own_socket = name == "socket" and ("SOCK_NONBLOCK" in arguments or re.match("AF_INET6?, SOCK_DGRAM", arguments))

@@ -192,6 +192,11 @@ void engine_level_compactor::wrote(const written &write)
 
 const leveldb::Snapshot *engine_level_compactor::take_snapshot()
 {
+    /* An event loop may end the snapshot, and must not be the one that starts the thread. */
+    {
+        std::lock_guard<std::mutex> hold(mutex_);
+        wake();
+    }
     return snapshots_.take(write_);
 }
 
