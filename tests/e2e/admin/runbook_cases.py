@@ -94,7 +94,8 @@ def test_runbook_commands_work(w):
                 retry(then, 2 * DEADLINE)
 
         # with systemd: make lab
-        for title in ("The cluster shrinks", "The first host is lost", "The address of a host changes", "A host was cloned"):
+        for title in ("The cluster shrinks", "The first host is lost", "The address of a host changes", "A host was cloned",
+                      "Two hosts"):
             assert book.pop(title), title
         assert len(book.pop("Web console")) == 2  # covered by tests/setup and tests/console
         assert book.pop("More nodes must be allowed to fail") == ["bilrostctl cluster survive 2"]  # covered by survival_cases.py

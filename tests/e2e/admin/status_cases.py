@@ -112,7 +112,7 @@ def test_status_reports_low_memory_and_disk(w):
         def fill():
             for _ in range(40):
                 p.publish("slow", os.urandom(20000), 0)
-            return assert_status(w, n, r"^  warning: node \S+: [0-9] of the 7 MiB of memory_max wait for slow clients\n    -> .*slow subscribers")
+            return assert_status(w, n, r"^  warning: node \S+: clients use [0-9] of the 7 MiB of memory_max.*\n    -> publishers are slowed")
         retry(fill, within=2 * DEADLINE)
         for c in stalled:
             c.s.close()

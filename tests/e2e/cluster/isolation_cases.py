@@ -146,7 +146,8 @@ def test_node_that_hung_refuses_no_subscription(w):
     nodes = w.cluster(3)
     wait_three_voters(nodes)
     clean, persistent = connected(nodes[0]), connected(nodes[0], unique_name("hung"), **PERSISTENT)
-    leaving = subscribed(nodes[0], "hung", 1, unique_name("hung"), **PERSISTENT)
+    without_retained = 2 << 4  # an UNSUBSCRIBE would wait for them
+    leaving = subscribed(nodes[0], "hung", 1 | without_retained, unique_name("hung"), **PERSISTENT)
     pause(nodes[1:])
     for c, kind, options in ((clean, SUBSCRIBE, b"\1"), (persistent, SUBSCRIBE, b"\1"), (leaving, UNSUBSCRIBE, b"")):
         c.send(kind, 2, b"\0\7" + props(()) + text("hung") + options)

@@ -206,13 +206,14 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
             assert reason in (0x80, 0x83, 0x97), reason
             # Each store notices the full disk at its own next write. Until then, subscriptions fit into the log.
             late, count = retry(lambda: connected(n), within=RECOVERY_TIMEOUT), 0
-            while subscribes(late, t + "/late/%d" % count):  # fails after as long as a publish waits
+            # These filters differ in two levels, so no wide route covers them.
+            while subscribes(late, t + "/%d/%d" % (count, count)):  # fails after as long as a publish waits
                 assert time.monotonic() < end
                 fill(f)
                 count += 1
                 time.sleep(0.1)
         assert "no disk space left for" in log_text(n), log_text(n)
-        for event, about in (("(QOS1_DIST_ERROR|OVERFLOWED)", "/kept"), ("MATCH_ERROR", "/late/%d" % count)):
+        for event, about in (("(QOS1_DIST_ERROR|OVERFLOWED)", "/kept"), ("MATCH_ERROR", "/%d/%d" % (count, count))):
             assert re.search(r" %s: .* client_id=\S+( address=\S+)? topic=%s\n" % (event, t + about), log_text(n)), log_text(n)
         p.publish(t + "/live", "through", 0)
         assert live.message(CLUSTER_TIMEOUT) == (t + "/live", "through")
