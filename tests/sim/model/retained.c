@@ -257,6 +257,11 @@ static void check_picture(struct model *m, const struct state *s, const struct c
         last->message && last->message->effect.from <= sub->certain.from)
         return;
 
+    /* A message from an earlier subscription was still queued. The topic was cleared before the present one. */
+    if (!s->stored && last_clear(s) && last_clear(s)->effect.until <= sub->certain.from &&
+        last->message && last->message->effect.from < sub->line->at && is_persistent(c))
+        return;
+
     const char *kind = "wrong picture";
     if (may_be_lost_push(m, s, c, sub))
         kind = LOST_PUSH;
