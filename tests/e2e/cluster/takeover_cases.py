@@ -69,6 +69,41 @@ def test_resumed_node_closes_no_newer_connection(w):
 
 
 @slow("takes about 10 s")
+def test_clean_start_that_was_given_up_in_a_short_stall_deletes_no_later_session(w):
+    """The node stands still for less than a second, so it does not count as hung."""
+    nodes = w.cluster(3)
+    wait_three_voters(nodes)
+    devices = [topic("device") for _ in range(12)]
+    leader = session_leader(nodes, devices[0])
+    stalled = next(n for n in nodes if n is not leader)
+
+    def visit(device):
+        c = Client(leader.port, 5)
+        is_present = c.connect(device, **PERSISTENT).present
+        c.disconnect(wait=True)
+        return is_present
+
+    pause([stalled])
+    try:
+        for d in devices:
+            c = Client(stalled.port, 5)
+            c.connect(d, ok=False)
+            c.s.close()
+        time.sleep(0.52)
+        visits = [threading.Thread(target=visit, args=(d,)) for d in devices]
+        for v in visits:
+            v.start()
+        time.sleep(0.05)
+    finally:
+        stalled.process.send_signal(signal.SIGCONT)
+
+    for v in visits:
+        v.join()
+    time.sleep(1)  # for the old CONNECTs
+    assert [visit(d) for d in devices] == [True] * len(devices)
+
+
+@slow("takes about 10 s")
 def test_client_that_gives_up_just_after_a_hang_is_not_served(w):
     """The connections are still open when the node continues and reads them. They end while it waits for the other nodes."""
     nodes = w.cluster(3)

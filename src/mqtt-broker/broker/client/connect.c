@@ -486,6 +486,14 @@ static void claim_client_id(struct broker_conn *c)
     struct broker_connect_state *state = c->client.connecting;
     state->claimed_at = net_clock_now();
     state->was_closed = net_stream_is_closed_by_peer(c->stream);
+
+    /* This node has stood still for less than a hang. Its client has given up and has a session elsewhere, which
+     * this Clean Start must not delete. */
+    if (state->was_closed) {
+        usec_t sent_at = usec_until(net_stream_unanswered_usec(c->stream), state->claimed_at);
+        state->arrived_at = usec_min(state->arrived_at, sent_at);
+    }
+
     c->conn_id = (uint64_t)l->index << 56 | ++l->client.conn_id_last;
     map_put(&l->by_conn_id, hash_u64(c->conn_id), c);
     state_set(c, BROKER_CONN_CLAIMING);
