@@ -16,6 +16,7 @@ from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
 MISSED = 0x83  # the reason code of a connection that may have missed messages
 SERVER_BUSY = 0x89
+REPORT_SECONDS = 2.5
 
 
 def isolate_while(nodes, isolated, meanwhile):
@@ -98,6 +99,7 @@ def test_clean_sessions_without_missed_messages_stay_connected(w):
     c, p = subscribed(nodes[0], t + "/a", 1), connected(nodes[1])
     assert_delivered(p, t + "/a", c)
     isolate_while(nodes, nodes[0], lambda: publish_all(p, t + "/b", 20, 1))
+    time.sleep(REPORT_SECONDS)  # before the reports of the others, a message of QoS 1 could be behind a gap
 
     def gets_message():  # the links may still be connecting
         p.publish(t + "/a", "0", 0)
