@@ -233,6 +233,12 @@ static void on_bytes(struct engine_table_owner *owner, int64_t change)
     (void)owner, (void)change;
 }
 
+static void on_compacted(struct engine_table_owner *owner, enum engine_compaction cause,
+                         uint64_t bytes)
+{
+    (void)owner, (void)cause, (void)bytes;
+}
+
 static void on_lag(struct engine_table_owner *owner, usec_t lag)
 {
     (void)owner, (void)lag;
@@ -246,8 +252,8 @@ static bool has_files(void *arg)
 
 static void open_table(void)
 {
-    static struct engine_table_owner owner = {on_damaged, on_lost, wait_for_space, on_bytes,
-                                              on_lag};
+    static struct engine_table_owner owner = {on_damaged, on_lost, wait_for_space,
+                                              on_bytes,   on_lag,  on_compacted};
     struct engine_state_conf conf = {.dir = "/state",
                                      .fs = {&w.ops, engine_fs_mem_fs(w.disk).arg},
                                      .write_buffer_bytes = 64 << 20,

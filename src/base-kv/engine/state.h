@@ -241,6 +241,19 @@ uint64_t engine_state_file_bytes(struct engine_state *s, uint64_t space, struct 
 /* The size of all files with rows. Does not block. */
 uint64_t engine_state_total_bytes(const struct engine_state *s);
 
+/* Why rows or values are written once more. */
+enum engine_compaction {
+    ENGINE_COMPACTION_FLUSH,       /* the write buffer becomes a table */
+    ENGINE_COMPACTION_SIZE,        /* a level is full */
+    ENGINE_COMPACTION_READS,       /* reads have had to look into several tables */
+    ENGINE_COMPACTION_DEAD_ROWS,   /* deleted and replaced rows take much space */
+    ENGINE_COMPACTION_DEAD_VALUES, /* the same in a value file */
+    ENGINE_COMPACTION_COUNT,
+};
+
+/* The bytes that were written for this cause since the state was opened. Does not block. */
+uint64_t engine_state_compacted_bytes(const struct engine_state *s, enum engine_compaction cause);
+
 struct engine_view *engine_view_free(struct engine_state *s, struct engine_view *v);
 
 /* Reads a view row by row, for a long transfer with pauses. Key and value are valid until the next

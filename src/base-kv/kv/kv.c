@@ -375,6 +375,25 @@ bool kv_is_ready(const struct kv *kv)
     return kv->is_started;
 }
 
+bool kv_compaction_at(const struct kv *kv, size_t index, struct kv_compaction *out)
+{
+    static const char *const name[ENGINE_COMPACTION_COUNT] = {
+        [ENGINE_COMPACTION_FLUSH] = "flush",
+        [ENGINE_COMPACTION_SIZE] = "size",
+        [ENGINE_COMPACTION_READS] = "reads",
+        [ENGINE_COMPACTION_DEAD_ROWS] = "dead_rows",
+        [ENGINE_COMPACTION_DEAD_VALUES] = "dead_values",
+    };
+    if (index >= (size_t)kv->store_count * ENGINE_COMPACTION_COUNT)
+        return false;
+
+    const struct kv_store *store = kv->store[index / ENGINE_COMPACTION_COUNT];
+    enum engine_compaction cause = (enum engine_compaction)(index % ENGINE_COMPACTION_COUNT);
+    *out = (struct kv_compaction){store->conf.name, name[cause],
+                                  engine_state_compacted_bytes(store->state, cause)};
+    return true;
+}
+
 void kv_stats_get(const struct kv *kv, struct kv_stats *out)
 {
     struct kv_client_stats calls;

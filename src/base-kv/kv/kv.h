@@ -288,6 +288,14 @@ struct kv_stats {
 /* Call it from any loop. Each value is correct, but they may be from slightly different moments. */
 void kv_stats_get(const struct kv *kv, struct kv_stats *out);
 
+/* The bytes that one store of this node has written once more, for one cause. */
+struct kv_compaction {
+    const char *store, *cause;
+    uint64_t bytes;
+};
+/* Returns false behind the last one. Call it from any loop. */
+bool kv_compaction_at(const struct kv *kv, size_t index, struct kv_compaction *out);
+
 /* --- history of the balancers */
 
 #define KV_BALANCER_WHY_MAX 200

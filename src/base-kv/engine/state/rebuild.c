@@ -55,6 +55,14 @@ static void on_lag_changed(struct engine_table_owner *owner, usec_t lag)
     (void)lag;
 }
 
+static void on_compacted(struct engine_table_owner *owner, enum engine_compaction cause,
+                         uint64_t bytes)
+{
+    (void)owner;
+    (void)cause;
+    (void)bytes;
+}
+
 /* The first or the last space with rows; 0: there is none. */
 static uint64_t outer_space(struct engine_table *t, bool is_last)
 {
@@ -71,11 +79,11 @@ static uint64_t outer_space(struct engine_table *t, bool is_last)
 /* An interrupted rebuild may leave files that look sound, so the list of holes is invalid meanwhile. */
 int engine_rebuild_state(const struct engine_state_conf *conf, struct engine_state **out)
 {
-    struct engine_state s = {
-        .conf = *conf,
-        .mutex = PTHREAD_MUTEX_INITIALIZER,
-        .owner = {on_damaged, on_lost, wait_for_space, on_file_bytes_changed, on_lag_changed},
-        .holes.file_mutex = PTHREAD_MUTEX_INITIALIZER};
+    struct engine_state s = {.conf = *conf,
+                             .mutex = PTHREAD_MUTEX_INITIALIZER,
+                             .owner = {on_damaged, on_lost, wait_for_space, on_file_bytes_changed,
+                                       on_lag_changed, on_compacted},
+                             .holes.file_mutex = PTHREAD_MUTEX_INITIALIZER};
     struct buf why = {0};
     int r = engine_fs_replace(conf->fs, conf->dir, HOLES_NAME, STR("-"));
     if (r == 0)

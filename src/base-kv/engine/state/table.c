@@ -69,6 +69,17 @@ static void on_lag_changed(struct engine_table_owner *owner, usec_t lag)
     container_of(owner, struct engine_state, owner)->table_lag = lag;
 }
 
+static void on_compacted(struct engine_table_owner *owner, enum engine_compaction cause,
+                         uint64_t bytes)
+{
+    container_of(owner, struct engine_state, owner)->compacted_bytes[cause] += bytes;
+}
+
+uint64_t engine_state_compacted_bytes(const struct engine_state *s, enum engine_compaction cause)
+{
+    return s->compacted_bytes[cause];
+}
+
 uint64_t engine_state_total_bytes(const struct engine_state *s)
 {
     int64_t n = s->file_bytes;
@@ -135,8 +146,8 @@ static int open_files(struct engine_state *s, struct buf *out_why)
         return err_trace(r);
     }
     s->file_bytes = 0;
-    s->owner = (struct engine_table_owner){on_damaged, on_lost, wait_for_space,
-                                           on_file_bytes_changed, on_lag_changed};
+    s->owner = (struct engine_table_owner){
+        on_damaged, on_lost, wait_for_space, on_file_bytes_changed, on_lag_changed, on_compacted};
     return engine_values_open(&s->conf, &s->owner, &s->table, out_why);
 }
 

@@ -47,6 +47,7 @@ struct engine_state {
 
     struct engine_table_owner owner;
     _Atomic int64_t file_bytes;
+    _Atomic uint64_t compacted_bytes[ENGINE_COMPACTION_COUNT];
     _Atomic unsigned reader_count; /* scans, iterators and views */
     atomic_bool is_damaged;
     atomic_bool is_halted;   /* damage prevents writes: the jobs wait */

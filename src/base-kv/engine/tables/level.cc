@@ -36,7 +36,7 @@ struct table {
     engine_level_env *env;
     leveldb::Cache *cache;
     size_t cache_bytes;
-    leveldb::Logger *logger;
+    engine_level_meter *meter;
     leveldb::DB *db;
     engine_level_compactor *compactor;
     engine_level_scrubber *scrubber;
@@ -184,7 +184,7 @@ void level_close(struct engine_table *t)
     delete x->scrubber;
     delete x->db;
     delete x->cache;
-    delete x->logger;
+    delete x->meter;
     delete x->env;
     delete x;
 }
@@ -217,13 +217,13 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf,
     t->env->barrier = barrier;
     t->cache_bytes = conf->cache_bytes > 0 ? conf->cache_bytes : size_t{8} << 20;
     t->cache = leveldb::NewLRUCache(t->cache_bytes);
-    t->env->NewLogger("", &t->logger);
+    t->meter = new engine_level_meter(owner);
     leveldb::Options o;
     o.comparator = engine_level_order();
     o.create_if_missing = true;
     o.paranoid_checks = !conf->is_unordered; /* otherwise LevelDB skips a log that it cannot read */
     o.env = t->env;
-    o.info_log = t->logger;
+    o.info_log = t->meter;
     o.block_cache = t->cache;
     o.max_open_files = OPEN_FILES_MAX;
     if (conf->write_buffer_bytes > 0)
@@ -236,7 +236,7 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf,
         return s.IsCorruption() || s.IsInvalidArgument() ? -EBADMSG : -EIO;
     }
     t->compactor = new engine_level_compactor(
-        t->db, t->cache, t->env, conf->dir,
+        t->db, t->cache, t->env, t->meter, conf->dir,
         std::chrono::microseconds(conf->calm_usec > 0 ? conf->calm_usec : 5 * USEC_SEC));
     *out = &t->head;
     return 0;

@@ -36,8 +36,8 @@ constexpr usec_t EARLY_LAG = 50 * USEC_MSEC, LATE_LAG = 500 * USEC_MSEC;
 } // namespace
 
 engine_level_compactor::engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache,
-                                               engine_level_env *env, std::string dir,
-                                               std::chrono::microseconds calm)
+                                               engine_level_env *env, engine_level_meter *meter,
+                                               std::string dir, std::chrono::microseconds calm)
     : db_(db), cache_(cache), env_(env), dir_(std::move(dir)), calm_(calm),
       snapshots_(db, env, dir_)
 {
@@ -46,7 +46,8 @@ engine_level_compactor::engine_level_compactor(leveldb::DB *db, leveldb::Cache *
         unused_suffix_ += static_cast<char>(device());
     rng_init(&random_, 1);
     load_samples();
-    env_->set_after_job([this] {
+    env_->set_after_job([this, meter] {
+        meter->predict_cause(db_);
         report_lag();
         note_unused_files();
     });

@@ -33,6 +33,7 @@
 #include <leveldb/write_batch.h>
 
 #include "engine/tables/level_env.hh"
+#include "engine/tables/level_meter.hh"
 #include "engine/tables/level_snapshots.hh"
 
 extern "C" {
@@ -43,7 +44,7 @@ class engine_level_compactor final
 {
   public:
     /* calm: the time without new samples before a compaction begins */
-    engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache, engine_level_env *env,
+    engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache, engine_level_env *env, engine_level_meter *meter,
                            std::string dir, std::chrono::microseconds calm);
     ~engine_level_compactor();
 

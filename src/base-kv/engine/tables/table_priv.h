@@ -80,6 +80,8 @@ struct engine_table_owner {
     void (*file_bytes_changed)(struct engine_table_owner *owner, int64_t change);
     /* The table must merge files before it takes much more. lag: for engine_state_lag; 0: no longer. */
     void (*lag_changed)(struct engine_table_owner *owner, usec_t lag);
+    void (*compacted)(struct engine_table_owner *owner, enum engine_compaction cause,
+                      uint64_t bytes);
 };
 
 /* The table of a state with files: LevelDB with value files. */

@@ -173,6 +173,7 @@ static int write_moves(struct round *r)
     int e =
         count > 0 ? engine_value_write(r->t, change, (size_t)count, false, &pointers) : (int)count;
     pthread_mutex_unlock(&r->t->write_mutex);
+    r->t->owner->compacted(r->t->owner, ENGINE_COMPACTION_DEAD_VALUES, r->moves.n);
     r->moves.n = r->move_count = 0;
     buf_deinit(&pointers);
     mem_free(change);

@@ -93,6 +93,17 @@ static void put_damage_metrics(const struct api_conf *c, struct buf *b)
                s.is_overdue);
 }
 
+static void put_compaction_metrics(const struct kv *kv, struct buf *b)
+{
+    static const char name[] = "bilrost_store_compacted_bytes_total";
+    put_metric_header(b, name, "bytes that compactions have written, by store and cause",
+                      "counter");
+    struct kv_compaction c;
+    for (size_t i = 0; kv_compaction_at(kv, i, &c); i++)
+        buf_printf(b, "%s{store=\"%s\",cause=\"%s\"} %llu\n", name, c.store, c.cause,
+                   (unsigned long long)c.bytes);
+}
+
 static void put_kv_metrics(const struct kv *kv, struct buf *b)
 {
     struct kv_stats s;
@@ -126,6 +137,7 @@ static void put_kv_metrics(const struct kv *kv, struct buf *b)
                "counter", (double)s.snapshot_bytes_out);
     put_metric(b, "bilrost_store_elections_total", "elections won by replicas on this node",
                "counter", (double)s.elected_count);
+    put_compaction_metrics(kv, b);
 }
 
 static void put_http_metrics(const struct api *api, struct buf *b)

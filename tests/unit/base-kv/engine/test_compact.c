@@ -384,12 +384,45 @@ START_TEST(few_live_rows_keep_no_files)
 }
 END_TEST
 
+/* The timeout of the test ends the wait. */
+static void wait_until_compacted(enum engine_compaction cause, uint64_t bytes_min)
+{
+    while (engine_state_compacted_bytes(state, cause) < bytes_min)
+        usleep(1000);
+}
+
+START_TEST(compactions_count_by_their_cause)
+{
+    const uint64_t bytes = (uint64_t)ROWS * ROW_BYTES;
+    bool has_files = conf.has_value_files != NULL;
+    put_rows(1);
+    engine_view_free(state, take_view());
+    if (!has_files) {
+        wait_until_compacted(ENGINE_COMPACTION_FLUSH, bytes * 3 / 4);
+        wait_until_compacted(ENGINE_COMPACTION_SIZE, 1);
+    }
+    ck_assert_uint_lt(engine_state_compacted_bytes(state, ENGINE_COMPACTION_FLUSH), bytes * 5 / 4);
+    ck_assert_uint_eq(engine_state_compacted_bytes(state, ENGINE_COMPACTION_DEAD_ROWS), 0);
+    ck_assert_uint_eq(engine_state_compacted_bytes(state, ENGINE_COMPACTION_DEAD_VALUES), 0);
+
+    struct engine_batch *b = engine_batch_new();
+    for (unsigned i = 0; i < ROWS; i++) {
+        if (i % 10 != 0)
+            engine_batch_del(b, 1, str_view(&(uint32_t){htobe32(i)}, sizeof(uint32_t)));
+    }
+    engine_state_write(state, b, NULL, 0);
+    wait_until_compacted(has_files ? ENGINE_COMPACTION_DEAD_VALUES : ENGINE_COMPACTION_DEAD_ROWS,
+                         bytes / 20);
+}
+END_TEST
+
 static TCase *all_tests(const char *name, void (*set_up)(void))
 {
     TCase *t = tcase_create(name);
     tcase_set_timeout(t, 120);
     tcase_add_checked_fixture(t, set_up, teardown);
     tcase_add_test(t, few_live_rows_keep_no_files);
+    tcase_add_test(t, compactions_count_by_their_cause);
     tcase_add_test(t, deleted_rows_free_their_space);
     tcase_add_test(t, the_end_of_a_burst_leaves_the_write_buffer);
     tcase_add_test(t, deleted_long_keys_do_not_wait_for_calm);
