@@ -5,6 +5,7 @@
 #include <openssl/ssl.h>
 #include <strings.h>
 
+#include "base/mem.h"
 #include "base/text.h"
 #include "http/easy_priv.h"
 #include "net/clock.h"
@@ -174,16 +175,38 @@ static int error_of(const struct transfer *t, CURLcode code)
     }
 }
 
-int http_call(const struct http_call *call, struct http_answer *out)
+struct http_connection {
+    CURL *easy;
+};
+
+struct http_connection *http_connection_new(void)
 {
     http_easy_start();
-    struct transfer t = {call, out, curl_easy_init(), .active_at = net_clock_now()};
-    must(t.easy != NULL);
+    struct http_connection *connection = mem_new(sizeof *connection);
+    connection->easy = curl_easy_init();
+    must(connection->easy != NULL);
+    return connection;
+}
+
+struct http_connection *http_connection_free(struct http_connection *connection)
+{
+    if (connection != NULL)
+        curl_easy_cleanup(connection->easy);
+    return mem_free(connection);
+}
+
+int http_call(const struct http_call *call, struct http_answer *out)
+{
+    struct http_connection *own = call->connection ? NULL : http_connection_new();
+    struct transfer t = {call, out, (own ? own : call->connection)->easy,
+                         .active_at = net_clock_now()};
     http_answer_deinit(out);
     *out = (struct http_answer){.status = 0};
     http_easy_set_defaults(t.easy, out->why);
     int r = set_url(t.easy, call) ? error_of(&t, perform(&t)) : -EINVAL;
-    curl_easy_cleanup(t.easy);
+    curl_easy_reset(t.easy); /* its options point to the stack */
+    http_connection_free(own);
+
     r = t.error ? t.error : r;
     if (r && (t.error || !out->why[0]))
         str_copy(out->why, sizeof out->why, str_of(strerrordesc_np(-r)));

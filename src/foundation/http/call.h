@@ -1,6 +1,6 @@
 /* One blocking request with libcurl, for tools.  SPDX-License-Identifier: Apache-2.0
  *
- * Each request has its own connection, because libcurl repeats a request that fails on an old one.
+ * A request normally has its own connection, because libcurl repeats a request that fails on an old one.
  * Redirects are not followed, and proxies of the environment are not used. */
 #pragma once
 
@@ -13,7 +13,13 @@ struct http_answer {
     char why[256]; /* after an error: one sentence */
 };
 
+/* Stays open between the requests of one process to one target. Each of them may be executed twice. */
+struct http_connection;
+struct http_connection *http_connection_new(void) must_use;
+struct http_connection *http_connection_free(struct http_connection *connection);
+
 struct http_call {
+    struct http_connection *connection; /* NULL: the request has its own */
     const char *target; /* unix:PATH, or a URL with http or https that the path continues */
     const char *method;
     struct str path;    /* with the query, encoded */

@@ -3,7 +3,11 @@ import http.client
 import json
 import random
 import re
+import select
+import socket
+import socketserver
 import subprocess
+import threading
 import time
 
 from accounts import account_cluster, assert_disconnected, login
@@ -11,7 +15,7 @@ from api import ADMIN, api_node
 from case_runner import slow
 from clients import PERSISTENT, answers_ping, connected, publish_acked, subscribed
 from connectors import command, queue_info
-from ctl import ctl, ctl_path
+from ctl import ctl, ctl_path, run_ctl
 from paths import TOP
 from releases import old_cluster
 from waiting import assert_equal, retry
@@ -125,6 +129,35 @@ def test_interrupted_import_is_repeated(w):
         first.kill()
     changes(w, n, text)
     assert_equal([json.loads(line)["name"] for line in command(w, n, "export", "definitions").splitlines()], sorted(names))
+
+
+def test_import_keeps_its_connections(w):
+    """From another host, a connection for each request would use up the ports."""
+    n, n.api = api_node(w)
+    accepted = []
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            accepted.append(self)
+            with socket.socket(socket.AF_UNIX) as node:
+                node.connect(n.dir + "/api.sock")
+                peer = {node: self.request, self.request: node}
+                while data := (source := select.select(list(peer), [], [])[0][0]).recv(1 << 16):
+                    peer[source].sendall(data)
+
+    class Server(socketserver.ThreadingUnixStreamServer):
+        request_queue_size = 128
+
+    users = n.file("users", text_of(*({"kind": "user", "name": "device%d" % i} for i in range(600))))
+    with Server(n.dir + "/relay.sock", Relay) as relay:
+        threading.Thread(target=relay.serve_forever, daemon=True).start()
+        try:
+            code, _, err = run_ctl(w, "-H", "unix:%s/relay.sock" % n.dir, "import", users)
+        finally:
+            relay.shutdown()
+    assert code == 0, err
+    assert command(w, n, "export", "user").count('"device') == 600
+    assert len(accepted) < 150, len(accepted)
 
 
 def test_repeated_put_imports_no_change(w):

@@ -242,7 +242,8 @@ static int send_once(struct exchange *x)
         buf_printf(&value, "Bearer %s", x->options->token);
         http_call_header_put(&headers, "Authorization", buf_str(&value));
     }
-    int r = http_call(&(struct http_call){.target = x->options->target,
+    int r = http_call(&(struct http_call){.connection = x->options->connection,
+                                          .target = x->options->target,
                                           .method = x->call->method,
                                           .path = buf_str(&path),
                                           .headers = buf_str(&headers),

@@ -27,6 +27,7 @@ struct ctl_options {
     bool has_tenant;                    /* --tenant was given */
     enum ctl_passwd_action passwd;      /* -s or -x */
     bool is_patient;                    /* repeats requests while a store does not answer */
+    struct http_connection *connection; /* NULL: each request has its own */
     bool is_json, is_confirmed;         /* --json, --yes */
 };
 

@@ -16,6 +16,7 @@
 #include "base/hash.h"
 #include "ctl/import/import_priv.h"
 #include "ctl/core/progress.h"
+#include "http/call.h"
 
 /* Processes that send at the same time. Most of the time, each waits for the disks of the nodes. */
 #define SENDERS_MAX 32
@@ -78,6 +79,19 @@ static int sender_run(const struct import *import, unsigned phase, size_t index,
     return code;
 }
 
+/* With a connection for each request, another host would use up its ports within seconds. */
+static int sender_main(const struct import *import, unsigned phase, size_t index, size_t count)
+{
+    struct ctl_options options = *import->options;
+    struct import own = *import;
+    options.connection = http_connection_new();
+    own.options = &options;
+
+    int code = sender_run(&own, phase, index, count);
+    http_connection_free(options.connection);
+    return code;
+}
+
 /* Each sender has the writing end of the pipe, so it ends with the last one. */
 static void show_progress_until_end(const struct import *import, unsigned phase, size_t total,
                                     int pipe_fd)
@@ -102,7 +116,7 @@ static int phase_run(const struct import *import, unsigned phase)
     for (size_t index = 0; index < count && code == 0; index++) {
         pid_t pid = fork();
         if (pid == 0)
-            _exit(sender_run(import, phase, index, count));
+            _exit(sender_main(import, phase, index, count));
         if (pid < 0) {
             fprintf(stderr, "bilrostctl: cannot start a process: %s\n", strerrordesc_np(errno));
             code = CTL_EXIT_UNAVAILABLE;
