@@ -19,7 +19,6 @@ struct http_connection *http_connection_new(void) must_use;
 struct http_connection *http_connection_free(struct http_connection *connection);
 
 struct http_call {
-    struct http_connection *connection; /* NULL: the request has its own */
     const char *target; /* unix:PATH, or a URL with http or https that the path continues */
     const char *method;
     struct str path;    /* with the query, encoded */
@@ -30,6 +29,7 @@ struct http_call {
     /* If not NULL, gets the body of an answer with status 200 as it comes. False ends the call. */
     bool (*part)(void *arg, const struct http_answer *answer, struct str bytes);
     void *arg;
+    struct http_connection *connection; /* NULL: the request has its own */
 };
 
 /* A line break in the value becomes a blank. */
