@@ -5,14 +5,13 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
-#include <sstream>
 
 namespace
 {
 
 /* Both are fixed in LevelDB. Each further level takes ten times as much. */
-constexpr int LEVEL0_FILES_MAX = 4;
-constexpr double LEVEL1_MIB_MAX = 10;
+constexpr long LEVEL0_FILES_MAX = 4;
+constexpr long LEVEL1_MIB_MAX = 10;
 
 /* The number behind `mark` in a line of the log. */
 uint64_t number_behind(const char *mark, const char *format, std::va_list arguments)
@@ -28,14 +27,14 @@ bool has_full_level(leveldb::DB *db)
 {
     std::string table;
     db->GetProperty("leveldb.stats", &table);
-    std::istringstream lines(table);
-    for (std::string line; std::getline(lines, line);) {
-        int level = 0, file_count = 0;
-        double mib = 0, mib_max = LEVEL1_MIB_MAX;
-        if (!(std::istringstream(line) >> level >> file_count >> mib))
-            continue;
+    for (const char *line = table.c_str(); (line = std::strchr(line, '\n')) != nullptr; line++) {
+        char *rest = nullptr;
+        long level = std::strtol(line, &rest, 10);
+        long file_count = std::strtol(rest, &rest, 10);
+        long mib = std::strtol(rest, &rest, 10);
 
-        for (int i = 1; i < level; i++)
+        long mib_max = LEVEL1_MIB_MAX;
+        for (long i = 1; i < level; i++)
             mib_max *= 10;
         if (level == 0 ? file_count >= LEVEL0_FILES_MAX : mib >= mib_max)
             return true;
