@@ -41,11 +41,12 @@ static inline void kv_memory_start(struct kv_memory *m, void (*turn)(void))
 static inline void kv_memory_stop(struct kv_memory *m)
 {
     net_worker_stop(m->worker);
-    m->kv = kv_free(m->kv);
+    kv_stop(m->kv);
 }
 
-/* After the last turn of the loops. */
+/* After the last turn of the loops. The stores read kv until their end. */
 static inline void kv_memory_deinit(struct kv_memory *m)
 {
+    m->kv = kv_free(m->kv);
     net_worker_free(m->worker);
 }

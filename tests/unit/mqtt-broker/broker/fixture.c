@@ -60,6 +60,9 @@ void fixture_teardown(void)
 {
     run_pending_work();
     stores_end_broadcasts(fixture_stores);
+    for (unsigned i = 0; i < 2;
+         i++) /* as in a node: a timer of the stores would use what is freed next */
+        net_loop_end_timers(fixture_loop[i]);
     kv_memory_stop(&tables);
     stores_stop(fixture_stores);
     fixture_broker = broker_free(fixture_broker);
